@@ -3,8 +3,8 @@
 The *holder* of a read lease may show a *copy*, a record known to be the latest, without a quorum.
 The *grantor* therefore holds back the answer to a write until each holder has confirmed it. This
 class builds the objects that keep the state of these roles, and passes on what the core reports,
-such as lost writes or a damaged partition. Most such reports end some copies, because the own store
-may no longer have the latest record.
+such as lost writes or a damaged partition. After most such reports, some records stop being copies,
+because this member's store may no longer have the latest record.
 
 Only ``extensions/leases/`` and ``extensions/state.py`` use those objects, and the status reads
 them. So a change of the rules for leases stays within these files.
@@ -29,22 +29,27 @@ from dynamokv.types import NodeId
 class Leases:
     """The read leases and loans of one member.
 
-    A request without leases must not pay for a call. So it first tests one of the *flags*, which
-    are collections that the parts change in place.
+    While no leases are in use, a request should not pay even for a function call. So it first tests
+    one of the attributes marked *flag* below. Each flag is a collection that is changed in place,
+    and is true while it is not empty.
 
     Attributes:
         term: how long a lease lasts.
-        grants, answers: the grantor's leases, and its answers that wait for their holders.
+        grants: the leases that this member has granted.
+        answers: this member's answers that wait for the holders of those leases.
         copies: the records that the holder may show without a quorum.
-        loans: those of them that the lender has passed on to borrowers.
+        loans: the copies that this member has lent to *borrowers*, processes that cache keys which
+            they do not own.
         table: the read table, which caches copies for other threads and processes; or None.
         own_writes: how many keys this host's callers have written, not counting batches of atomic
             keys. The router counts them. They are weighed against reads, to judge if leases pay.
-        granted: flag: others hold leases. A read of an atomic key then asks all owners.
-        leased: flag: this member holds leases.
-        recalls: flag: borrowers have yet to drop copies.
-        held: the ids of the requests whose answers wait. Their replies go to ``on_reply``.
-        untold: flag: some holders have yet to be told that writes were answered.
+        granted: a flag that other members hold leases from this member. A read of an atomic key
+            then asks all owners.
+        leased: a flag that this member holds leases.
+        recalls: a flag that borrowers have yet to drop copies.
+        held: the ids of the requests whose answers wait. The owners' replies to these requests go
+            to ``on_reply``.
+        untold: a flag that some holders have yet to be told that writes were answered.
     """
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
@@ -71,7 +76,7 @@ class Leases:
 
     @property
     def lacks_a_grantor(self) -> bool:
-        """Whether this member holds its leases without some owner that is away."""
+        """Whether this member uses its leases although it has none from an owner that is away."""
         return bool(self.copies.without)
 
     def waiting(self) -> Iterator[tuple[Coordinated, Collection[NodeId]]]:
@@ -89,8 +94,8 @@ class Leases:
     def on_loss(self) -> None:
         """The store has lost writes, so none of its records is a copy."""
         self.copies.clear()
-        # Also discard what comparisons with the other owners have shown. ``clear`` keeps the
-        # knowledge of which branches are decided, because that stays true under later leases.
+        # Also discard what comparisons with the other owners have shown about the store. ``clear``
+        # keeps a part of those results, because that part normally stays true under later leases.
         self.copies.settled.forget(range(len(self._state.ring.owners)))
 
     def on_damage(self, partitions: Collection[int], *, is_new: bool) -> None:

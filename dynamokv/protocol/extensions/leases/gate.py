@@ -1,7 +1,8 @@
 """Opens and closes the read table, the cache from which other threads and processes read locally.
 
-Its entries come from several *sources*: this member's own read leases, and the loans of other
-members. Readers check a single deadline, so that has to be the earliest end of any source.
+The table's entries come from several *sources*: this member's own read leases, and the loans that
+other members have granted it. Readers check a single deadline for the whole table, so that deadline
+has to be the earliest end of any source.
 """
 
 from __future__ import annotations
@@ -25,10 +26,11 @@ ENDED: Final = LeaseEnd(-inf, 0)
 
 
 class TableGate:
-    """Keeps a table open until the first lease or loan ends. Without any, it is closed.
+    """Keeps the read table open until the first lease or loan ends. The table is closed while there
+    is no lease and no loan.
 
     Attributes:
-        ends: by the node id of the source.
+        ends: when each source's lease or loan ends, by the node id of the source.
     """
 
     def __init__(self, table: CopyTable) -> None:
@@ -36,7 +38,8 @@ class TableGate:
         self.ends: dict[bytes, LeaseEnd] = {}
 
     def set(self, source: bytes, end: LeaseEnd | None) -> None:
-        """Say when the copies of a source end, before it adds any. ``None``: it has dropped all."""
+        """Record when the lease or loan of a source ends. Call this before the source adds copies
+        to the table. ``end`` is ``None`` once the source has dropped all its copies."""
         if end is None:
             self.ends.pop(source, None)
         else:

@@ -12,32 +12,37 @@ from typing import Final, TypeVar
 Key = TypeVar("Key")
 
 HALF_LIFE_SECONDS: Final = 45.0
-"""After this time, half of a pause is forgotten."""
+"""The backoff's half-life. The length on which a next pause builds halves in this time."""
 
 PAUSES_MAX: Final = 1024
-"""With more, the oldest is forgotten."""
+"""The most pauses that are remembered. Beyond that, the oldest pause is forgotten."""
 
 
 class StallBudget:
     """A leaky bucket of the time for which a holder or a borrower has delayed writes.
 
     Attributes:
-        stalled_seconds: by how much its stalls have exceeded their share of the time.
-        stalls_counted_at: when that was last worked out.
+        stalled_seconds: by how much its delays have exceeded the share of the time that it is
+            allowed.
+        stalls_counted_at: when ``stalled_seconds`` was last updated.
     """
 
     stalled_seconds = stalls_counted_at = 0.0
 
     def add_stall(self, seconds: float, share: float, now: float) -> None:
-        """Count a stall, and forgive this share of the time since the last call."""
+        """Add a delay of ``seconds``. Before that, deduct the allowed ``share`` of the time that
+        has passed since the last call."""
         forgiven = (now - self.stalls_counted_at) * share
         self.stalled_seconds = max(0, self.stalled_seconds - forgiven) + seconds
         self.stalls_counted_at = now
 
 
 class Pauses(dict[Key, tuple[float, float]]):
-    """By the id of a process: the end of its pause, and the pause's length in seconds. That
-    doubles each time, and shrinks again while nothing happens. Tests shorten ``time_scale``."""
+    """Maps the id of a process to the end of its pause, and the pause's length in seconds.
+
+    The length doubles with each pause, and shrinks again as time passes without a pause. Tests pass
+    a small ``time_scale`` to shorten all these times.
+    """
 
     def __init__(self, first_seconds: float, time_scale: float) -> None:
         self._first = first_seconds * time_scale

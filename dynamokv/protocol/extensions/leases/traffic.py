@@ -20,10 +20,12 @@ class Traffic(NamedTuple):
     """Counts of keys.
 
     Attributes:
-        reads: read by the callers of this member's host, at a level that a lease can serve.
-        not_owned: those of them that have left the host, because the member does not own them.
-        writes: written by these callers.
-        stored: written to this member's store, by anyone.
+        reads: the keys that callers on this member's host have read, at a level that a lease can
+            serve.
+        not_owned: how many of these reads went to other hosts, because this member does not own
+            their keys.
+        writes: the keys that these callers have written.
+        stored: the keys that anyone has written to this member's store.
     """
 
     reads: int
@@ -39,8 +41,8 @@ class TrafficWindow:
         self._noted: deque[tuple[float, Traffic]] = deque()
 
     def note(self, totals: Traffic, now: float) -> None:
-        """Keep these totals. The window begins with the first read, so that the writes which have
-        filled the ring before do not count against it."""
+        """Keep these totals. The window begins with the first read, so that earlier writes, which
+        may only have loaded the data, do not distort the advice."""
         noted = self._noted
         while noted:
             oldest_at, oldest = noted[0]

@@ -1,4 +1,4 @@
-"""Which keys a process reads from others again and again, and should borrow a copy of.
+"""Finds the keys that a process reads from others again and again, and so should borrow.
 
 A borrowed copy saves a round trip at each read, but delays each write of its key. So only a key
 that is read several times is worth borrowing. This file counts *misses*: reads that found no copy
@@ -20,33 +20,33 @@ READS_MIN: Final = 3
 """A key is worth borrowing if it is read this often between two writes."""
 
 SAMPLE_READS: Final = 4096
-"""Only the latest misses are counted at a time."""
+"""The most misses that are kept between two counts. Older misses are dropped."""
 
 KEYS_MAX: Final = 8192
-"""Keys whose misses are remembered."""
+"""The most keys whose misses are remembered."""
 
 
 class Demand:
     """The misses of one borrower.
 
     Attributes:
-        misses: how many there were. A race between threads may lose one.
+        misses: the total number of misses. A race between threads may lose one.
     """
 
     def __init__(self, now: float) -> None:
         self.misses = 0
         self._latest: deque[bytes] = deque(maxlen=SAMPLE_READS)
         self._counted = now
-        # By key: since when its misses count, and their number.
+        # For each key: the time from which its misses are counted, and their number.
         self._reads: OrderedDict[bytes, tuple[float, int]] = OrderedDict()
 
     def note(self, names: Sequence[bytes]) -> None:
-        """These keys are read from other processes. Any thread may call."""
+        """Note a miss of each of these keys. Any thread may call this."""
         self.misses += len(names)
         self._latest.extend(names)
 
     def ignore(self, name: bytes, until: float) -> None:
-        """Count the misses of a key from this time on."""
+        """Forget the misses of a key, and count no new ones until the time ``until``."""
         self._remember(name, until, 0)
 
     def frequent(self, now: float) -> Iterator[tuple[bytes, float]]:

@@ -1,27 +1,30 @@
 """A replica delays its confirmation of a write until no process can read an older value locally.
 
-Usually the coordinator waits for the holders of read leases. But it does not know of two kinds:
+Usually the coordinator waits for the *holders* of read leases, which answer reads from their own
+copies. But the coordinator does not know of two kinds of local reader:
 
 - The replica's own *borrowers*, which cache its records. They are told to drop the key (a *recall*)
   while the replica's disk writes.
-- Holders that have no lease from this coordinator, because it seemed to be away (it is *left out*).
-  Each quorum of that coordinator includes the holder, or an owner that has granted the holder a
-  lease and now waits for it. So the coordinator itself needs no special rule, and may be slow, or
-  cut off from the holder.
+- Holders that have no lease from this coordinator, because the coordinator seemed to be away (it is
+  *left out*). Such a holder and the owners that have granted it leases form a majority. So each
+  quorum of the coordinator includes the holder, or an owner that waits for the holder. The
+  coordinator itself therefore needs no special rule, and may be slow, or cut off from the holder.
 
 For example, the holder H cannot reach the owner C, and so has a lease only from this member, which
 notes C in ``grants.left_out``. C coordinates a put, and does not wait for H. If this member
 confirmed at once, C would have its quorum while H still showed the old value. So this member first
 has H drop its copy.
 
-While that may happen (``is_needed``), the router wraps its handlers with ``guarded``. A handler
-returns its confirmation as a ``Send``, or as the ``then`` of a ``Write``. ``delayed`` diverts both
-to ``on_confirm``, which holds them until borrowers and holders have dropped their copies.
+While a confirmation may have to wait (``is_needed``), the router wraps its handlers with
+``guarded``. A handler returns its confirmation as a ``Send``, or as the ``then`` of a ``Write``.
+``delayed`` diverts the confirmation to ``on_confirm``, which holds it back until borrowers and
+holders have dropped their copies.
 
 Rules:
-    - The holder is asked when the record is durable here. So its next read finds that record.
-    - Repair and regional writes promise nothing to local readers, and locks are never read locally.
-      None of them waits.
+    - The holder is asked to drop its copy only once the record is durable here. So the holder's
+      next read finds that record.
+    - Repair and regional writes (``LOCAL_QUORUM``) promise nothing to local readers, and locks are
+      never read locally. So none of these writes waits.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ def is_needed(state: ExtendedState) -> bool:
 
 
 def guarded(state: ExtendedState, handlers: dict[type[Any], Any]) -> dict[type[Any], Any]:
-    """These handlers of messages, with confirmations that wait."""
+    """Wrap these handlers of messages so that their confirmations wait when they have to."""
     return handlers | {kind: partial(_serve, state, handlers[kind]) for kind in _QUESTIONS}
 
 
@@ -73,7 +76,8 @@ def delayed(state: ExtendedState, peer: bytes, request: Any, effects: list[Effec
     for effect in effects:
         if type(effect) is Send and type(effect.message) in CONFIRMING:
             diverted += on_confirm(state, Confirm(request, effect))
-        # ``then`` is what follows a write once it is durable. It now comes back as an event.
+        # ``then`` is what follows a write once it is durable. Wrap it, so that it comes back to
+        # ``on_confirm`` as an event, and is not sent at once.
         elif type(effect) is Write and isinstance(effect.then, (Send, PromiseStored)):
             diverted.append(effect._replace(then=Confirm(request, effect.then)))
         else:

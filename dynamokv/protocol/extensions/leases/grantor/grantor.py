@@ -12,16 +12,19 @@ write before that holder has confirmed it, or its lease has ended.
     AskSummary            describe your store, so that I can compare mine with it
     TakeBallots           make all owners promise one Paxos ballot, by sending ``PromiseBallots``
 
-The end of a lease releases the answers that waited only for it. This file ends one in four cases:
+The end of a lease releases the answers that waited only for that lease. This file ends a lease in
+four cases:
 
 - The holder returns it.
-- It has run out, and another *run* (another start) of its holder asks for one.
+- It has run out, and the holder has restarted and asks for a new lease. Each start of a member is
+  called a *run*.
 - It is only *assumed*, and its holder has heard of this member's restart. After a restart, a
   grantor does not know what it has granted, and assumes that every other owner has a lease.
-- It is *outdated*, and has run out. It was granted under an earlier topology, and a move or the
-  clear of a cache waits until it is renewed or ended.
+- It is *outdated*, which means that it was granted under an earlier topology, and it has run out. A
+  move of partitions, or the clear of a cache, waits until such a lease is renewed or ended.
 
-Any other lease that runs out is kept until an answer misses its holder.
+Any other lease that runs out is kept until this member answers a write that the holder has not
+confirmed. If no such write comes, the holder can renew the lease, and keep its copies.
 """
 
 from __future__ import annotations
@@ -42,7 +45,8 @@ from dynamokv.wire.messages.loans import Recalling
 
 
 class Grantor:
-    """One member as a grantor. ``handlers``, ``gated`` and ``events`` are as in a mechanism."""
+    """One member as a grantor. ``handlers``, ``gated`` and ``events`` mean the same as in the class
+    ``Mechanism``."""
 
     def __init__(self, state: ExtendedState) -> None:
         self._state = state
@@ -72,16 +76,18 @@ class Grantor:
         }
 
     def start(self) -> None:
-        """Assume the leases of the earlier run. A member without files has had none."""
+        """Assume that the leases of this member's earlier run are still running. A member that
+        keeps its data only in memory has had no earlier run."""
         state = self._state
-        # ``has_witnesses`` is true for just the members with files, which may be restarting.
+        # ``has_witnesses`` is true exactly for the members that keep their data on a disk.
         if state.settings.has_witnesses:
             shared = [owners for owners in set(state.ring.owners) if state.node_id in owners]
             self._grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))
 
     @property
     def due(self) -> float:
-        """When the first outdated lease ends. Any other is ended by the answer that misses it."""
+        """When the first outdated lease runs out. Other leases need no timer, because they are
+        ended by the first answer that their holder has not confirmed."""
         return min([self._grants.leases[it].until for it in self._grants.outdated], default=inf)
 
     def tick(self, now: float) -> list[Effect]:
@@ -104,13 +110,13 @@ class Grantor:
         ring = state.ring
         holder = NodeId(peer)
         now = state.clock.monotonic()
-        # Both need the same topology, and it has to be on the disk, so that this member knows after
-        # a restart whose leases to assume.
+        # The holder and this member must have the same topology. It must also be on this member's
+        # disk, so that this member knows after a restart whose leases to assume.
         has_same_topology = request.epoch == ring.epoch == ring.stored_epoch
         if not (has_same_topology and ring.is_member(holder)):
             return []
         # A holder for which an answer has waited too long gets no renewal, so that the wait ends.
-        # Nor is anything granted while the own disk is stalled or far behind.
+        # Nor is anything granted while this member's disk is stalled or far behind.
         if self._answers.is_overdue(holder, now) or state.health.holds_off_writes:
             return []
         if holder in self._grants.outdated:
@@ -137,8 +143,9 @@ class Grantor:
         return answers.on_reply(NodeId(peer), message) if message.id in answers.held else []
 
     def on_heard_from(self, peer: NodeId) -> list[Effect]:
-        """End a peer's assumed lease once it knows of this run, because it has dropped it then.
-        ``peers.unheard`` has those that have not confirmed this run yet."""
+        """End a peer's assumed lease once the peer knows of this member's restart, because the peer
+        has then dropped the lease. ``peers.unheard`` has the peers that have not yet confirmed that
+        they know of the restart."""
         state = self._state
         lease = self._grants.leases.get(peer)
         is_heard = state.ring.is_member(peer) and peer not in state.peers.unheard
@@ -151,8 +158,9 @@ class Grantor:
     def summarize(self, id: int, partitions: list[int]) -> wire.StoreSummary:
         """The hashes and ballots of this member's partitions, for a holder to compare."""
         health = self._state.health
-        # No copy proves anything after a start, until the peers have confirmed that the disk is
-        # current (``in_grace``), or while borrowers still drop the copies of earlier leases.
+        # A holder must not rely on this member's records in two cases: after a start, until the
+        # peers have confirmed that the disk is current (``in_grace``), and while borrowers still
+        # have to drop the copies of earlier leases.
         is_unsure = health.in_grace or self._loans.recalls_of_earlier_leases()
         recalled = [] if is_unsure else [it.keys or () for it in self._loans.recalls.values()]
         return self._summaries.summary_of(
@@ -181,7 +189,8 @@ class Grantor:
     def _may_serve(
         self, peer: bytes, message: wire.AskSummary | wire.TakeBallots | wire.PromiseBallots
     ) -> bool:
-        """Whether both are owners under one stored topology, and the peer knows of this run."""
+        """Whether this member and the peer both own the message's partitions under the same stored
+        topology, and the peer knows of this member's latest start."""
         ring = self._state.ring
         both = {peer, ring.node_id}
         return (

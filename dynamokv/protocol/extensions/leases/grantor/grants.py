@@ -2,10 +2,11 @@
 
 A lease lets another owner, its *holder*, answer reads without a quorum. It promises that this
 member answers no write without the holder's confirmation, until the lease runs out. Renewals keep
-the lease's *generation* number. After a write has ended without the holder, the next lease has a
-new number, which tells the holder to stop trusting its store. A holder may do without the lease of
-an absent owner. This member then also waits for the holder in the writes which that owner
-coordinates.
+the lease's *generation* number. After a write has been answered without the holder, the next lease
+has a new number, which tells the holder to stop trusting its store.
+
+A holder may *leave out* an absent owner, that is, read locally without that owner's lease. If that
+owner coordinates a write after all, this member waits for the holder before it confirms the write.
 
 The grantor calls ``on_request`` for each renewal, ``unconfirmed`` before each answer, and ``end``
 when a lease is returned or has run out.
@@ -15,11 +16,14 @@ Rules:
       lease only when the old one has ended. So a late ``LeaseReturned`` of the earlier run cannot
       end the new lease.
     - A lease is granted only under a topology that is on the disk. After a restart, this member
-      then knows whom it may have granted one, and all writes of earlier topologies are visible.
-    - A grant that leaves out a further owner waits for the writes that are on their way to the
-      disk. That owner's earlier writes will not wait for the holder, which has to find them here.
-    - A holder for which answers wait long, or until its lease runs out, is *paused*: it is refused
-      for a while. Its distance does not count, nor the time for which it waits for its borrowers.
+      then knows to whom it may have granted leases. All writes of earlier topologies are also
+      visible by then.
+    - If a holder leaves out a further owner, its grant waits until the writes that are on their way
+      to this member's disk are stored. That owner's earlier writes do not wait for the holder, so
+      the holder has to find them when it compares its store with this member's.
+    - A holder is *paused*, or refused for a while, if answers often wait long for it, or if an
+      answer waits until its lease runs out. Delays do not count if they are due to the holder's
+      distance, or to its wait for its own borrowers.
     - A holder may not show a new atomic value before a *notice* has told it that the write was
       answered. Notices travel with another message, at the latest with the next grant.
 """
@@ -44,35 +48,36 @@ SLOW_SHARE: Final = 1 / 50
 """A holder is slow if answers wait for it for this share of the lease time, on average."""
 
 STRIKES_MAX: Final = 4
-"""A holder is refused once its slow intervals between renewals outnumber its quick ones by this
-many."""
+"""Each interval between two renewals in which a holder is slow earns it a strike, and each quick
+interval takes one back. A holder is paused at this many strikes."""
 
 STALLS_SHARE: Final = 1 / 20
 """A holder may delay answers for this share of the time, 50 ms in each second. It is refused once
 its delays beyond that add up to one lease time."""
 
 PAUSE_SECONDS: Final = 2.0
-"""The first pause of a slow holder."""
+"""How long a slow holder is refused the first time."""
 
 NOTICE_KEYS_MAX: Final = 1024
 
 ASSUMED: Final = 0
-"""The run of a holder that may have a lease from the earlier run of this member."""
+"""The placeholder run id of an *assumed* lease: a lease that this member may have granted before
+its restart."""
 
 
 class GrantedLease(StallBudget):
     """One generation of a holder's leases. Times are the clock's monotonic seconds.
 
     Attributes:
-        run, number: of the last request that was granted.
-        until: when it runs out, unless it is renewed.
-        without: the owners whose leases the holder goes without.
-        behind_writes: the number of the last request that has added to ``without``, while its grant
-            waits for earlier writes; else 0.
-        strikes: by how many its slow intervals between renewals outnumber its quick ones.
+        run, number: the holder's run, and the number of its last request that was granted.
+        until: when the lease runs out, unless it is renewed.
+        without: the owners that the holder leaves out.
+        behind_writes: while a grant waits for earlier writes to reach the disk, the number of the
+            last request that has added an owner to ``without``. It is 0 otherwise.
+        strikes: by how many the holder's slow intervals between renewals outnumber its quick ones.
         waits: for each answer since the last renewal, the seconds that it waited for the holder.
-        excused: by request id, until when the holder may wait for its borrowers. Such a request
-            is not added to ``waits``.
+        excused: the requests for which the holder waits for its own borrowers. It maps each request
+            id to the end of the time allowed for that. These requests are not added to ``waits``.
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
@@ -93,16 +98,19 @@ class Grants:
     """The leases of one grantor.
 
     Attributes:
-        leases: by holder. One that has run out stays until an answer misses its holder.
-        left_out: the owners that some lease goes without.
-        outdated: holders of a lease of an earlier topology, while a move or the clear of a cache
-            has to wait for them.
-        former: holders that are no members any more. A forced recovery takes their partitions away
-            without a move that would wait for their leases, so they count as holders of every key.
+        leases: the leases, by holder. A lease that has run out stays here until this member gives
+            an answer that the holder has not confirmed.
+        left_out: the owners that any holder leaves out.
+        outdated: the holders whose leases were granted under an earlier topology. It is filled only
+            while a move of partitions, or the clear of a cache, has to wait for these leases.
+        former: the holders that are no longer members. A forced recovery takes their partitions
+            away without a move that would wait for their leases, so they count as holders of every
+            key.
         pauses: by holder, until when it is refused, and for how many seconds.
-        answered: the latest atomic writes, as their keys and their records' digests. Whoever
-            answers one appends it, and ``make_notices`` moves it to ``untold``.
-        untold: by holder and key, the digest of which the holder is yet to be told.
+        answered: the latest atomic writes, each as its keys and the digests of its records. The
+            code that answers a write appends it, and ``make_notices`` moves it to ``untold``.
+        untold: the notices that are not sent yet. For each holder, it maps a key to the digest of
+            the record whose write was answered.
     """
 
     def __init__(self, state: ProcessState, term: LeaseTerm) -> None:
@@ -118,8 +126,8 @@ class Grants:
         self._generation = 0
 
     def assume(self, holders: Iterable[NodeId]) -> None:
-        """After a restart, assume that these members hold leases from this one's earlier run. Each
-        may also go without the lease of any other of them."""
+        """After a restart, assume that these members hold leases from this member's earlier run.
+        Also assume that each of them has left out all the others."""
         until = self.term.assumed_until
         self.leases |= {holder: GrantedLease(ASSUMED, 0, until) for holder in holders}
         for holder, lease in self.leases.items():
@@ -139,8 +147,8 @@ class Grants:
     def on_request(
         self, holder: NodeId, request: wire.LeaseRequest | wire.PartialLeaseRequest, now: float
     ) -> list[Effect]:
-        """Grant or refuse a lease. The request is of the stored topology, and of the run of the
-        holder's lease, if it has one."""
+        """Grant or refuse a lease. The caller has checked that the request names the topology on
+        this member's disk, and that any existing lease belongs to the same run of the holder."""
         lease = self.leases.get(holder)
         if lease is not None:
             self._judge(holder, lease, now)
@@ -173,7 +181,8 @@ class Grants:
             lease.without = without
             self._find_left_out()
         if lease.behind_writes:
-            # An empty write ends after all earlier ones. Its completion goes to ``on_due``.
+            # Queue an empty write, which completes after all earlier writes. ``on_due`` then sends
+            # the grant.
             due = GrantDue(holder, granted)
             return [Write(NO_ROWS, then=due, otherwise=due)]
         return [Send(holder, granted), *self.notices((holder,))]
@@ -191,7 +200,7 @@ class Grants:
         self.left_out = frozenset().union(*[lease.without for lease in self.leases.values()])
 
     def make_notices(self) -> None:
-        """Sort the answered writes by their holders."""
+        """Move the writes in ``answered`` to ``untold``, under each holder that owns their keys."""
         owners = self._state.ring.owners
         for holder, lease in self.leases.items() if owners else ():
             news = (
@@ -206,7 +215,8 @@ class Grants:
         self.answered.clear()
 
     def notices(self, peers: Iterable[Any]) -> list[Effect]:
-        """The notices that wait for these peers, which get another message now."""
+        """Take the notices that wait for these peers. The caller is about to send the peers another
+        message, and the notices travel with it."""
         effects: list[Effect] = []
         for peer in filter(self.untold.__contains__, peers):
             lease = self.leases[peer]
@@ -221,10 +231,11 @@ class Grants:
         """Pause a holder that was slow again and again."""
         lease_seconds = self._state.settings.read_lease
         is_slow = sum(lease.waits) > len(lease.waits) * lease_seconds * SLOW_SHARE
-        # A slow interval adds a strike, and a quick one takes one back, if it had any answers.
+        # A slow interval adds a strike. A quick interval takes one back, but only if answers have
+        # waited for the holder in it.
         taken_back = 1 if lease.waits else 0
         lease.strikes = max(0, lease.strikes + (1 if is_slow else -taken_back))
-        # The longest wait of a slow interval goes into the lease's leaky bucket of stalls.
+        # The longest wait of a slow interval counts as a stall (see ``STALLS_SHARE``).
         lease.add_stall(max(lease.waits) if is_slow else 0, STALLS_SHARE, now)
         lease.waits = []
         lease.excused = {id: until for id, until in lease.excused.items() if now < until}
@@ -238,7 +249,7 @@ class Grants:
         pause_ms = limits.READ_LEASE_IDLE_SECONDS * 1000
         if not settings.read_lease:
             return wire.LeaseRefused(wire.RefusalReason.SWITCHED_OFF, pause_ms)
-        # A write must have the time to outwait the lease of a holder that has died.
+        # A write's timeout must be long enough to wait until the lease of a dead holder runs out.
         if settings.request_timeout < 2 * settings.read_lease:
             return wire.LeaseRefused(wire.RefusalReason.SHORT_TIMEOUT, pause_ms)
         left_ms = self.pauses.left_ms(holder, now)
@@ -264,8 +275,8 @@ class Grants:
     def unconfirmed(
         self, owners: Iterable[NodeId], confirmed: Collection[bytes], now: float
     ) -> dict[NodeId, GrantedLease]:
-        """The running leases of those owners that have not confirmed an answer. Those that have
-        run out are ended, because their holders miss this answer."""
+        """The running leases of the owners that have not confirmed an answer. If the lease of such
+        an owner has run out, it is ended here, because the answer is given without its holder."""
         found = {}
         for holder in {*owners, *self.former} if self.former else owners:
             if holder not in confirmed and (lease := self.leases.get(holder)):

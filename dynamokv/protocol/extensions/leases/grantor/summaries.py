@@ -4,7 +4,7 @@ A holder may read a branch of a Merkle tree from its own store once all owners h
 for it. For atomic keys, it also has to know that no Paxos proposal under way can replace them. So
 a summary has these fields, each a list with one entry for each partition:
 
-    branches    the hash of each branch; empty if this owner's copy proves nothing now
+    branches    the hash of each branch; empty if this owner's data cannot be trusted now
     busy        a bit for each branch whose hash proves nothing, because a key of it is changing
     decided     a bit for each branch whose atomic values this owner knows to be chosen
     ballots     the Paxos ballot that this owner has promised; empty for none
@@ -12,8 +12,8 @@ a summary has these fields, each a list with one entry for each partition:
                 proposes under it)
 
 If the owners have promised different ballots, the holder asks the partition's coordinator to make
-them all promise one (``take_ballots``). Only the coordinator takes a ballot, so a comparison
-preempts no proposer.
+them all promise the same ballot (``take_ballots``). Only the coordinator, which proposes the
+partition's writes anyway, takes a ballot. So a comparison never interrupts a proposer.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages.read_leases import PromiseBallots, Promised, StoreSummary, TakeBallots
 
 _NO_BALLOT: Final = b"", Promised.IN_USE
-"""Counts as ``IN_USE``, so that the comparison succeeds if no owner has a ballot. That is safe,
-because nothing can be proposed then."""
+"""What an owner reports if it has promised no ballot. It counts as ``IN_USE``, so that the
+comparison succeeds if no owner has a ballot. That is safe, because nothing can be proposed then."""
 
 
 class Summaries:
@@ -74,7 +74,8 @@ class Summaries:
         """
         summary = StoreSummary(id=id, branches=[], busy=[], decided=[], ballots=[], promised=[])
         busy = self._branches_with(changing_keys, partitions)
-        # An unsettled key may have a newer proposal, so its branch is not reported as decided.
+        # A key in ``unsettled`` may have a newer Paxos proposal, so its branch is not reported as
+        # decided.
         unsettled = self._branches_with(self._settled.unsettled, partitions)
         for partition in partitions:
             tree = self._trees.tree(partition)
@@ -99,8 +100,8 @@ class Summaries:
     def _promise(self, partition: int) -> tuple[bytes, int]:
         """The promised ballot, and how firmly it is promised."""
         ballot = self._acceptor.promised(partition)
-        # A ballot begins with the version of its partition, in 8 bytes. One of an earlier version
-        # counts as none, because its requests are refused anyway.
+        # A ballot begins with the version of its partition, in 8 bytes. A ballot of an earlier
+        # version counts as no ballot, because requests with it are refused anyway.
         if ballot[:8] < self._ring.record.versions[partition].to_bytes(8):
             return _NO_BALLOT
         if ballot != self._acceptor.durable.get(partition):

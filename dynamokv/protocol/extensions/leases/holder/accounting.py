@@ -1,8 +1,9 @@
 """Counts a lease holder's reads and writes, and reports them to its balance at each renewal.
 
-A local read takes a few microseconds, so it may only raise a counter. This module therefore looks
-at those counters once per renewal, and passes on by how much they have grown. ``balance.py``
-decides from that whether leases pay.
+A local read takes a few microseconds, so it has no time for more than incrementing a counter. This
+module therefore looks at those counters once per renewal of the leases, and passes on by how much
+they have grown. The *balance* (``balance.py``) decides from that whether leases save more than they
+cost.
 """
 
 from __future__ import annotations
@@ -20,12 +21,13 @@ from dynamokv.util.classes import NamedTuple
 
 
 class Usage(NamedTuple):
-    """Counts of reads and writes.
+    """Counts of reads and writes. A *copy* is a record that the holder may show without a quorum.
 
     Attributes:
         misses: reads that no copy could answer.
-        table_hits: reads that the read table has answered.
-        other_hits: reads that a copy in the store has answered, and those of borrowers.
+        table_hits: reads that the read table, the cache of copies, has answered.
+        other_hits: reads that a copy in the store has answered, and reads by the processes that
+            have borrowed copies.
         unsettling: the writes after which a key cannot be read locally for a while. Most of them
             are writes of atomic keys.
     """
@@ -48,7 +50,8 @@ class Accounting:
         renewal_seconds: the time between two renewals.
 
     Attributes:
-        misses, borrowers_reads: the holder raises these two counters.
+        misses, borrowers_reads: the reads that no copy could answer, and the reads that borrowers
+            have reported. The holder increments these two counters.
     """
 
     def __init__(
@@ -61,7 +64,8 @@ class Accounting:
         self._copies = copies
         self._copies_per_renewal = ceil(balance.COPIES_PER_SECOND * renewal_seconds)
         self._reported = Usage()
-        # What distance adds to the worth of reads and the cost of writes, and at which distances.
+        # ``_stakes`` is what the distance to other owners adds to the worth of a read and to the
+        # cost of a write. It is cached, together with the distances from which it was computed.
         self._stakes = self.balance.stakes
         self._distances_of_stakes: object = None
 
@@ -79,7 +83,7 @@ class Accounting:
 
         Args:
             partitions_by_others: the holder's partitions, grouped by their other owners.
-            grantors: how many owners it has asked to renew a lease.
+            grantors: how many owners the holder has asked to renew a lease.
         """
         copies = self._copies
         total = Usage(
@@ -100,7 +104,8 @@ class Accounting:
             self.balance.count(new.table_hits + new.other_hits, new.writes, grantors, now)
             earned = copies.allowance + new.table_hits
         else:
-            # The first read after an atomic write would not have been local either.
+            # Estimate what leases would have saved. Subtract one read for each atomic write,
+            # because the first read after such a write needs a quorum even with leases.
             self.balance.estimate(new.misses + new.other_hits - new.unsettling, new.writes, now)
             earned = 0
         # Refill the token bucket that limits new keys in the read table.

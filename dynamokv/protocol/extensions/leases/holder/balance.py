@@ -1,19 +1,20 @@
-"""Whether a holder's read leases pay: the reads that they save, against what they cost.
+"""Decides whether a holder's read leases *pay*: whether they save more time than they cost.
 
 A lease makes reads local, but every write has to wait for its holder. A member that mostly writes
 would only lose by holding leases. So the holder reports its reads and writes at each renewal, and
 asks for leases only while ``pays`` is true.
 
-The account is kept in *units*: one is what a quorum read takes in a local network.
+The account is kept in *units*. One unit is the time of a quorum read in a local network.
 
-- A read that a lease has saved earns one unit, plus the time to a majority if that is far.
-- A write costs a part of a unit, because it waits for the slowest holder. If this holder is far,
-  it also costs a part of the time by which the holder may delay it.
-- A renewal costs a part of a unit.
+- A *hit*, which is a read that a lease has made local, earns one unit. If a majority of the owners
+  is far away, the hit also earns the time of the round trip to that majority.
+- A write costs a fraction of a unit, because it waits for the slowest holder. If this holder is far
+  away, the write also costs a fraction of the time by which the holder may delay it.
+- A renewal costs a fraction of a unit.
 
-Without leases, the holder calls ``estimate``, which sums what they would have saved. Once that
-reaches ``least``, they begin with the credit ``ADVANCE``. With leases it calls ``count``, and they
-end when the credit is used up. A *hit* is a read that they have saved.
+Without leases, the holder calls ``estimate``, which sums up what leases would have saved. Once that
+sum reaches ``least``, leases begin, with ``ADVANCE`` as their credit. With leases, the holder calls
+``count``, and the leases end when the credit is used up.
 """
 
 from __future__ import annotations
@@ -38,18 +39,20 @@ DELAY_COST: Final = 0.25
 
 WRITE_COST: Final = 1 / 8
 TRIAL_COST: Final = 1 / 5
-"""The cost of a write by any member: with leases, and in the estimate before they begin. The gap
-keeps them from flapping. Both are below 1/3, so that leases pay for three members that each write
-as often as they read, and so see three writes for each own read."""
+"""The cost of a write by any member. ``WRITE_COST`` applies while leases are held, and
+``TRIAL_COST`` in the estimate before they begin. The gap between the two keeps leases from
+beginning and ending all the time. Both are below 1/3, so that leases pay for three members that
+each write as often as they read. Each such member sees three writes for each of its own reads."""
 
 ADVANCE: Final = 500.0
-"""What leases may cost before the first copies are hit."""
+"""The credit with which leases begin. It covers their cost until the first hits come."""
 
 SAVINGS_MAX: Final = 5000.0
-"""What earlier hits may pay for, such as a burst of writes."""
+"""The most credit that hits can build up, to pay for a later burst of writes, for example."""
 
 DEFICIT_DECAY: Final = 3 / 4
-"""The share of the deficit that each estimate keeps, so that it covers about one lease time."""
+"""Each call of ``estimate`` multiplies ``Balance.deficit`` by this factor, so that the deficit
+reflects about the last lease time."""
 
 PAUSE_SECONDS: Final = (1.0, 16.0)
 """The least and the most time without leases, after they have cost more than they saved."""
@@ -57,9 +60,9 @@ PAUSE_SECONDS: Final = (1.0, 16.0)
 
 COPIES_PER_SECOND: Final = 1000
 COPIES_AT_ONCE: Final = 4096
-"""The rate and the size of the token bucket by which the holder limits new keys in the read table.
-Otherwise keys that are never read again would each cost a copy, and displace the others. Each hit
-in the table earns a further token."""
+"""The rate and the size of the token bucket by which the holder limits new keys in the read table,
+its cache of records. Without the limit, keys that are never read again would each be copied into
+the table, and displace other keys. Each hit in the table earns a further token."""
 
 
 class Stakes(NamedTuple):
@@ -72,7 +75,8 @@ class Stakes(NamedTuple):
 def stakes_of(
     trips: RoundTrips, ring: RingMap, partitions_by_others: Mapping[frozenset[NodeId], Sized]
 ) -> Stakes:
-    """The average over a holder's partitions, which are given by their other owners."""
+    """The stakes of a holder, averaged over its partitions. ``partitions_by_others`` groups these
+    partitions by their other owners."""
     partitions = sum(map(len, partitions_by_others.values()))
     if not (trips.distances and partitions and ring.topology):  # only far members have a distance
         return Stakes()
@@ -81,8 +85,9 @@ def stakes_of(
     for others, shared in partitions_by_others.items():
         saved = trips.to_majority([ring.node_id, *others])
         far = [places[it] for it in others if it in trips.distances]
-        # A write waits for its majority anyway, so this holder adds only the rest of the longest
-        # round trip. But if a majority is in one far place, writes there would not wait at all.
+        # A write waits for a majority anyway, so this holder delays it only by the longest round
+        # trip less the round trip to a majority. But if a majority of the owners is in one distant
+        # place, writes there need no long round trip without this holder, so the whole trip counts.
         most_in_one_place = max(map(far.count, far), default=0)
         has_far_majority = 2 * most_in_one_place > len(others) + 1
         delay = max([trips.distances.get(it, 0.0) for it in others], default=0.0)
@@ -100,7 +105,7 @@ class Balance:
     Attributes:
         pays: leases are worth asking for.
         deficit: by how much recent writes have outweighed reads, while leases do not pay.
-        stakes: the weights of reads and writes; its holder keeps them current.
+        stakes: what distance adds to reads and writes. The holder keeps it up to date.
     """
 
     def __init__(self, least: float) -> None:

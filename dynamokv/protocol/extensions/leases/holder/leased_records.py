@@ -2,43 +2,49 @@
 
 A read lease promises that the holder misses no write from now on. That does not make each stored
 record safe to show: it may be older than the lease, or be a Paxos proposal that is never chosen. So
-only the records of *settled* keys are copies: keys whose latest write the own store is known to
-have.
+only the records of *settled* keys are copies. A key is settled if the holder knows that its own
+store has the key's latest write.
 
-The read table caches some copies for other threads and processes, and borrowers cache those that
-were lent to them. This file keeps the settled keys, the table and the loans correct as writes,
-reads and messages of the other owners come in. A write is *staged* while it is on its way to the
-disk.
+The *read table* caches some copies for other threads and processes. *Borrowers* are other processes
+that cache the copies which were lent to them, until these are *recalled*. This file keeps the
+settled keys, the read table and the loans correct as writes, reads and messages of the other owners
+come in. A write is *staged* while it is on its way to the disk.
 
 For example, an atomic key is in the table, and is then written:
 
 1. The write is staged (``_on_stage``). The key leaves the table, is recalled from borrowers, and
    is *unsettled*: reads now need a quorum.
-2. The write is answered. Another coordinator says so by a notice, which comes to ``after_write``.
-   An own write is queued in ``ended``, for ``settle_ended``. The key returns to the table.
-3. Had the write not reached this holder, its coordinator would have sent the record's digest before
-   it answered (``drop_others``). The key would count as *missed* until a quorum read
-   (``after_read``) or a comparison of Merkle trees showed that the holder has caught up.
+2. The write is answered. If another member has coordinated it, that member sends a notice, which
+   comes to ``after_write``. If this member has, the write is queued in ``ended``, for
+   ``settle_ended``. Either way, the key returns to the table.
+
+Suppose instead that the write does not reach this holder. Its coordinator then sends the record's
+digest before it answers (``drop_others``). The key counts as *missed* until a quorum read
+(``after_read``) or a comparison of Merkle trees shows that the holder has caught up.
 
 Rules:
     - A key leaves the table, and is recalled from borrowers, when a write of it is staged. That is
-      before any message shows or acknowledges the write. It returns only when none is staged.
-    - An ordinary key stays settled meanwhile, and its durable record is shown. The store has every
-      acknowledged write that the holder has not missed, and a quorum read promises no more.
-    - An atomic key is unsettled, because its new value may never be chosen. So is a key whose row
-      is removed, which the other owners may still have.
-    - A *barrier* is a write that stands for any write of a member that has crashed. While the
-      holder lacks the lease of an absent owner, a staged barrier drops all copies. That owner and
-      the holder may be its whole quorum, so that no other owner asks for this.
-    - A quorum read settles a key if its result is the holder's own record. Where the rest of the
-      Merkle branch is not settled, only the table remembers that.
-    - A read that began before ``since`` settles nothing. It may have missed a write that this
-      holder lacks, and that has been answered meanwhile.
+      before any message shows or acknowledges the write. The key returns to the table only when no
+      write of it is staged.
+    - An ordinary key stays settled while a write of it is staged, and reads show its durable
+      record. That is safe: the store has every acknowledged write that the holder has not missed,
+      and a quorum read promises no more.
+    - A staged write unsettles an atomic key, because Paxos may never choose the new value. Removing
+      a key's row unsettles that key too, because the other owners may still have the row.
+    - A *barrier* is a dummy write that stands for the unknown writes of a member that has crashed.
+      Normally another owner then tells the holder to drop all copies. But if the holder lacks the
+      lease of an absent owner, that owner and the holder may be the barrier's whole quorum, and
+      nobody would tell the holder. So in that case, it drops all copies when a barrier is staged.
+    - A quorum read settles a key if its result equals the holder's own record. If the key's Merkle
+      branch is not settled as a whole, the key is read locally only while it is in the table.
+    - A read that began before the time ``since`` settles nothing. It may have missed a write that
+      this holder lacks, and that has been answered meanwhile.
     - A read also settles nothing if its quorum includes an owner whose lease the holder lacks. That
-      owner may be about to store a write for which the others have waited already.
-    - The news that an atomic write was answered settles its record, unless the holder has missed a
-      write of the key. The key returns to the table only if it was there, so keys that are only
-      written take no room.
+      owner may be about to store a write for which the other owners have stopped waiting for this
+      holder.
+    - The news that an atomic write was answered settles its key, unless the holder has missed a
+      write of the key. The key returns to the table only if it was there before, so keys that are
+      only written take no room.
 """
 
 from __future__ import annotations
@@ -82,18 +88,21 @@ class LeasedCopies:
     """The copies of one member; without a table, it has none.
 
     Attributes:
-        settled: answers ``key in settled``, by whole Merkle branches and single exceptions.
+        settled: the settled keys, for the test ``key in settled``.
         loans: the copies that are lent to borrowers.
         distrust_borrowed: drops the borrowed copy of a key, by its name.
-        partitions: those that have all the leases they need, though these may have run out.
+        partitions: the partitions that have all the leases they need, though the leases may have
+            run out.
         until: when the first of these leases ends, in monotonic seconds and in wall milliseconds.
         without: the absent owners, from which the holder has no lease.
         since: reads that began before this time settle no key; in the clock's monotonic seconds.
         writes: counts the rows that were staged since ``follow_writes`` began.
-        unsettling: counts those of them that have unsettled their keys.
+        unsettling: counts the staged rows that have unsettled their keys.
         table_reads, store_reads: count the copies that were found in the table, and in the store.
-        ended: the keys and digests of own atomic writes, which are settled after their answers.
-        allowance: how many keys reads may still add to the table; the holder refills it.
+        ended: the keys and digests of the atomic writes that this member has answered, and that
+            ``settle_ended`` has yet to settle.
+        allowance: how many more keys reads may add to the table. The holder raises it at each
+            renewal of its leases.
     """
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
@@ -117,7 +126,8 @@ class LeasedCopies:
         return min(until - self._clock.monotonic(), (until_ms - self._clock.wall_ms()) / 1000)
 
     def get(self, name: bytes, *, waits: bool = True) -> bytes | None:
-        """A key's copy, from the table or else the store. Only the member's thread may call."""
+        """A key's copy, from the table or else the store. Only the member's thread may call
+        this."""
         assert self.table is not None
         if (copy := self.table.get(name)) is not None:
             self.table_reads += 1
@@ -125,8 +135,9 @@ class LeasedCopies:
         return self.from_store(name, waits=waits)
 
     def from_store(self, name: bytes, *, waits: bool) -> bytes | None:
-        """The copy of a settled key that the table lacks. ``waits``: a request waits for a cold
-        row, and is repeated. Otherwise that is a miss."""
+        """The copy of a settled key that the table lacks, or ``None``. If the row is not in memory,
+        ``waits`` decides. If it is true, the request is repeated once the row has been fetched.
+        Otherwise the result is ``None``."""
         assert self.table is not None
         key = self._state.ring.locate(name)[0]
         if self.ended and key in self.settled.unsettled:
@@ -139,7 +150,8 @@ class LeasedCopies:
             return None
         self.store_reads += 1
         copy = self._copy_of(key, record)
-        # A key that only a write has taken out of the table returns to it for no allowance.
+        # A key that left the table only because of a write returns to it without using up
+        # ``allowance``.
         is_back = key in self.settled.was_cached
         if (is_back or self.allowance) and key not in self._reader.staged:
             if not is_back:
@@ -149,8 +161,9 @@ class LeasedCopies:
         return copy
 
     def settled_records(self, keys: Iterable[bytes]) -> Iterator[bytes]:
-        """The records of ordinary rows, up to the first that is not settled, is not in memory, or
-        has siblings. A reader of siblings needs their sealed context too."""
+        """Yield the records of these ordinary rows. Stop at the first row that is not settled, is
+        not in memory, or has siblings. For siblings, a reader also needs the checksum of their
+        context, which a bare record lacks."""
         for key in keys:
             record = key in self.settled and self._in_memory(key)
             if not record or record[records.VERSION_COUNT] > records.ONE_VERSION:
@@ -159,7 +172,7 @@ class LeasedCopies:
             yield record
 
     def settled_outcomes(self, keys: Iterable[bytes]) -> Iterator[bytes]:
-        """The copies of atomic rows, up to the first that has none in memory."""
+        """Yield the copies of these atomic rows. Stop at the first row without a copy in memory."""
         for key in keys:
             if (copy := self.get(key[ROW_PREFIX_BYTES:], waits=False)) is None:
                 return
@@ -179,18 +192,20 @@ class LeasedCopies:
             return None
 
     def durable(self, key: bytes, *, head: bool = False) -> bytes | None:
-        """The own record; ``None`` if it is being written, is cold, or cannot be read.
-        ``head``: only its beginning, which is enough for its digest."""
+        """This member's record of a key. It is ``None`` if the record is being written, is not in
+        memory, or cannot be read. With ``head``, read only its beginning, which is enough for its
+        digest."""
         return None if key in self._reader.staged else self._visible(key, head=head)
 
     def _visible(self, key: bytes, *, waits: bool = False, head: bool = False) -> bytes | None:
-        """The own record, without staged writes; ``None`` if it is cold, or cannot be read.
-        ``b""`` if there is none. ``waits``: a request rather waits for a cold row, and is repeated,
-        unless this member's disk takes no writes."""
+        """This member's record of a key, without staged writes. It is ``b""`` if there is no
+        record, and ``None`` if the row cannot be read, or is *cold* (not in memory). With
+        ``waits``, a cold row makes the request wait and be repeated instead, unless this member's
+        disk takes no writes."""
         rows = self._reader.working_set
         read = self._reader.visible_head if head else self._reader.visible
-        # With ``may_retry``, a cold row raises ``WouldBlock``, and is not waited for. The error is
-        # passed on only if the step really can be repeated.
+        # While ``may_retry`` is set, reading a cold row raises ``WouldBlock`` and does not block.
+        # That error is passed on only if the current step really can be repeated.
         could_retry = rows.may_retry
         rows.may_retry = True
         try:
@@ -207,7 +222,7 @@ class LeasedCopies:
     # --- what unsettles ---------------------------------------------------------------------------
 
     def reset(self, partitions: Set[int]) -> None:
-        """Drop all copies. New ones are made in these partitions."""
+        """Drop all copies. From now on, new copies may be made in these partitions."""
         self._begin_with(partitions)
         # No branch of a Merkle tree counts as equal to the other owners' until it is compared
         # again.
@@ -215,11 +230,13 @@ class LeasedCopies:
 
     def withdraw(self, changed: Set[int]) -> None:
         """These partitions lose their leases. The caller has already made ``settled`` forget them.
-        The records of the others remain copies, and return to the table as they are read."""
+        The records of the other partitions remain copies, and return to the table as they are
+        read."""
         self._begin_with(self.partitions - changed)
 
     def _begin_with(self, partitions: Set[int]) -> None:
-        """Empty the table and the loans, which cannot drop single partitions."""
+        """Set the partitions that have leases. This empties the table and recalls all lent copies,
+        because neither the table nor a loan can drop a single partition."""
         if self.table is not None and self.partitions:
             self.table.clear()
         # Change the set in place, because others hold a reference to it.
@@ -229,8 +246,8 @@ class LeasedCopies:
         self.since = self._clock.monotonic()
 
     def extend(self, partitions: Set[int]) -> bool:
-        """These partitions have their leases too. Returns whether any is new. Until now, the
-        holder may have missed writes of the new ones, so they have no copies yet."""
+        """Add partitions that have got their leases, and return whether any is new. Until now, the
+        holder may have missed writes in the new partitions, so they have no copies yet."""
         if partitions <= self.partitions:
             return False
         self.partitions |= partitions
@@ -243,9 +260,11 @@ class LeasedCopies:
         self.reset(self.partitions)
 
     def follow_writes(self, *, follows: bool) -> None:
-        """Begin or end listening to the store. There are no copies without that."""
+        """Start or stop following the writes of the store. There can be no copies while the writes
+        are not followed."""
         self._reader.on_stage = self._on_stage if follows else None
-        # Rows change unnoticed while it does not listen, so forget what is known of all partitions.
+        # Rows change unnoticed while writes are not followed, so forget what is known of all
+        # partitions.
         self.settled.forget(range(len(self._state.ring.owners)))
 
     def _on_stage(self, rows: Sequence[Row]) -> None:
@@ -262,22 +281,23 @@ class LeasedCopies:
         assert table is not None  # only a holder follows writes, and a holder has a table
         now = self._clock.monotonic()
         for key, record in rows:
-            # Without leases no branch is current, so only atomic keys have a state that lasts.
-            # An ordinary key is unsettled by its removal, or again if it was so already.
+            # An atomic key is unsettled even without leases, because its branch stays decided for
+            # later leases. An ordinary key is unsettled only under leases, and only if its row is
+            # removed. If it is unsettled already, its time is updated.
             if is_atomic_row(key) or (leased and (record is None or key in settled.unsettled)):
                 settled.unsettled[key] = now
                 self.unsettling += 1
             if leased and table.drop(key[ROW_PREFIX_BYTES:]):
                 partition = partition_of(key)
-                # Note that it may return to the table after the write.
+                # Note that the key may return to the table after the write.
                 if partition in leased and partition not in settled.damaged:
                     settled.was_cached.add(key)
         if len(settled.was_cached) > WAS_CACHED_MAX:
             settled.was_cached.clear()
 
     def drop_others(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
-        """Drop the copy of each key whose stored record has another digest than the given one. Such
-        a key counts as missed: a write of it may end without this holder."""
+        """Drop the copy of each key whose stored record does not have the given digest. Such a key
+        counts as missed, because a write of it may be answered although this holder lacks it."""
         if not self.partitions:
             return
         assert self.table is not None
@@ -294,8 +314,8 @@ class LeasedCopies:
     def after_read(
         self, began: float, keys: Iterable[bytes], found: Iterable[bytes], quorum: Iterable[bytes]
     ) -> None:
-        """Settle the records that a quorum read has found. The read ``began`` at that time, and
-        ``quorum`` are the owners whose answers it has counted."""
+        """Settle the keys for which a quorum read has found the record that this member has.
+        ``began`` is when the read began, and ``quorum`` are the owners whose answers it counted."""
         if began > self.since and self.without.isdisjoint(quorum):
             for key, shown in zip(keys, found, strict=False):
                 # Nothing to do: the key is not unsettled, and the table may take no new key.
@@ -307,7 +327,8 @@ class LeasedCopies:
                     self._cache(key, record)
 
     def after_write(self, keys: Iterable[bytes], digests: Iterable[int]) -> bool:
-        """Settle the records of writes that have ended. Returns whether the table has had any."""
+        """Settle the keys of writes that have been answered. Returns whether any of these keys has
+        returned to the table."""
         settled = self.settled
         is_in_use = False
         for key, digest in zip(keys, digests, strict=True):
@@ -319,13 +340,15 @@ class LeasedCopies:
         return is_in_use
 
     def settle_ended(self) -> bool:
-        """``after_write`` for all of ``ended``."""
+        """Call ``after_write`` for each write in ``ended``. Returns whether any key has returned to
+        the table."""
         in_use = [self.after_write(*write) for write in self.ended] if self.partitions else ()
         self.ended.clear()
         return any(in_use)
 
     def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
-        """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
+        """Treat a read that another coordinator has answered like a quorum read of this member, if
+        the key has not changed meanwhile."""
         is_unchanged = self.settled.unsettled.get(key, -inf) < began
         record = self.durable(key) if is_unchanged else None
         # ``done`` is the coordinator's reply: an id, and then the fields of a copy. Its quorum is

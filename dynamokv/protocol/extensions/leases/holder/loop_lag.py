@@ -2,8 +2,9 @@
 
 Every write of a leased key waits until the holder has confirmed it. A holder whose application
 blocks the event loop confirms late, and so slows the writers on all other hosts. One late timer
-proves nothing, because a garbage collection can cause it. So late renewals earn strikes, punctual
-ones take them back slowly, and the holder returns its leases only while it has many.
+proves nothing, because a garbage collection can cause it. So a late renewal of the leases earns
+strikes, and punctual renewals take them back slowly. The holder does without leases only while it
+has many strikes.
 """
 
 from __future__ import annotations
@@ -14,14 +15,16 @@ LATE_SHARE: Final = 1 / 8
 """A renewal is late if its timer fires this share of the lease time after it was due."""
 
 STRIKES_PER_DELAY: Final = 3
-"""A renewal that is late while keys are written earns three strikes. Any other takes one back."""
+"""A renewal that is late while keys are written earns three strikes. Any other renewal takes one
+strike back."""
 
 
 class LoopLag:
     """The strikes of one holder.
 
     Attributes:
-        is_high: True from the second delay in a short time, until all strikes are taken back.
+        is_high: whether the holder should hold no leases. It becomes true at the second late
+            renewal in a short time, and stays true until all strikes are taken back.
     """
 
     def __init__(self) -> None:

@@ -1,11 +1,13 @@
-"""Local reads: answers requests without a quorum, and counts why others cannot be answered so.
+"""Answers reads without a quorum where possible, and counts why the other reads need a quorum.
 
-A *copy* is a record that this member may show alone: one of its own, under its read leases, or a
-borrowed one. The router offers each read to ``read`` before it starts a quorum. Misses tell the
-holder and the borrower that leases and loans would pay.
+A *copy* is a record that this member may show without a quorum. It is either the member's own
+record, under its read leases, or a record that an owner has lent to it. The router offers each read
+to ``read`` before it starts a quorum. A read that finds no copy is a *miss*. From the misses, the
+member's ``holder`` and ``borrower`` learn that leases or loans would be worth their cost.
 
-Grantors keep the copies true with two messages. ``DropCopies`` names a write that is about to be
-answered, and that this holder may lack. ``WritesSettled`` says that atomic writes are answered.
+The *grantors*, the owners that have granted the leases, keep the copies correct with two messages.
+``DropCopies`` names a write that is about to be answered, and that this member may lack.
+``WritesSettled`` says that atomic writes have been answered.
 """
 
 from __future__ import annotations
@@ -39,9 +41,10 @@ class LocalReads:
 
     Attributes:
         requests: the types of requests to pass to ``read``.
-        own_reads, reads_for_others: keys that the core has answered for this host, and for others.
-        misses: keys that this host has asked others for, by cause. The first key of a batch
-            stands for all.
+        own_reads, reads_for_others: how many keys this class has read from copies, for callers on
+            this host and for peers.
+        misses: how many keys this host has had to read from other hosts, by cause. The cause for
+            the first key of a batch counts for all its keys.
     """
 
     def __init__(
@@ -74,9 +77,10 @@ class LocalReads:
 
     @property
     def hits(self) -> int:
-        """The keys that this host has read locally, in the core or from the read table."""
+        """How many keys this host has read locally, through this class or from the read table."""
         table = self._copies.table
-        # The table counts all its hits. ``table_reads`` are those of the core itself.
+        # The table counts all its hits. Subtract ``table_reads``, the hits that came through this
+        # class, to get the hits of callers that read the table directly.
         in_callers = 0 if table is None else table.hits - self._copies.table_reads
         return max(0, in_callers) + self.own_reads
 
@@ -113,8 +117,9 @@ class LocalReads:
         return partition_of(key) in self._copies.partitions and self._copies.seconds_left() > 0
 
     def stored_copy(self, name: bytes) -> bytes | None:
-        """A copy that the read table lacks, for a task on the member's own event loop. A store that
-        is nearly full has to see each read for eviction, so it leaves them to ``read``."""
+        """A copy that the read table lacks, for a task on the member's own event loop. If a store
+        is nearly full, eviction has to see each read. This then returns ``None``, so that the read
+        goes through the router."""
         # ``note_reads`` is set only while some member is near its size limit.
         if not self._running or self._state.store.note_reads:
             return None
@@ -123,7 +128,7 @@ class LocalReads:
         return copy
 
     def may_list_alone(self, request: ListRange) -> bool:
-        """Whether the own store has every item of a range that a quorum would list."""
+        """Whether this member's store has every item of a range that a quorum would list."""
         ring = self._state.ring
         copies = self._copies
         # A copy stands for a majority of all owners. It cannot serve a level that counts only one
@@ -136,9 +141,9 @@ class LocalReads:
         return copies.settled.has_every_write(prefix) and copies.seconds_left() > 0
 
     def items(self, origin: Origin, keys: list[bytes]) -> list[bytes]:
-        """The records or atomic outcomes of the first of these rows, which ``may_list_alone`` has
-        let this member list. A store that is nearly full leaves them to a get, which eviction
-        sees."""
+        """The records, or for atomic keys the read results, of as many of these rows as can be read
+        locally, from the first row on. Call it only if ``may_list_alone`` is true. If a store is
+        nearly full, the list is empty, so that the rows are read by a get, which eviction sees."""
         are_atomic = keys and is_atomic_row(keys[0])
         read = self._copies.settled_outcomes if are_atomic else self._copies.settled_records
         found = [] if self._state.store.note_reads else fitting(read(keys))
@@ -149,7 +154,7 @@ class LocalReads:
         return found
 
     def _on_drop(self, peer: bytes, message: DropCopies) -> list[Effect]:
-        """Confirm when the copies are gone, also those that this member has lent."""
+        """Drop the named copies, and confirm that once the borrowers have dropped them too."""
         loans = self._copies.loans
         done = list[Effect]([Send(peer, CopiesDropped(message.id))])
         # A message without keys is for all copies.

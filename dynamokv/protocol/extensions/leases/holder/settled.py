@@ -10,15 +10,18 @@ other owners report to ``on_compared``. The holder enters the exceptions itself,
 ``missed`` and ``was_cached``, as writes are staged or missed.
 
 Rules:
-    - A branch is *current* if it has equalled that of each other owner, and the leases have had no
-      gap since. The holder then has every acknowledged write, or knows that it has *missed* it.
-    - A branch is *decided* if no value of an atomic key in it can be lost to another proposal, and
-      no process can read an older one. That stays true under later leases.
-    - A key is settled if its branch is current and, for an atomic key, decided; unless it is one
-      of the exceptions, which a missed write or a proposal has *unsettled*.
-    - An ordinary key that was in the read table is current by itself. The branch of a hot key may
-      never be found equal, because some write of it is always under way. That does not hold in a
-      damaged partition, where repair may replace the cached record with an older one.
+    - A branch is *current* if it was found equal to the same branch at each other owner, and the
+      leases have had no gap since. The holder then has every acknowledged write in the branch, or
+      knows that it has *missed* that write.
+    - A branch is *decided* if no value of an atomic key in it can be lost to another Paxos
+      proposal, and no process can read an older value. That stays true under later leases.
+    - An ordinary key is settled if its branch is current. An atomic key is settled if its branch is
+      current and decided. The exceptions are the keys that a missed write or a proposal has
+      *unsettled*.
+    - An ordinary key that was in the read table (the holder's cache) until a write of it was staged
+      is settled even if its branch is not current. This helps hot keys, whose branches may never be
+      found equal, because some write is always under way. The rule does not apply in a damaged
+      partition, where repair may replace the cached record with an older one.
 """
 
 from __future__ import annotations
@@ -33,14 +36,15 @@ from dynamokv.util.classes import NamedTuple
 ALL_BRANCHES: Final = (1 << FAN_OUT) - 1
 
 UNSETTLED_MAX: Final = 16_384
-"""With more unsettled keys, nothing is known of their partitions any more."""
+"""The most keys in ``unsettled``. If there are more, the holder forgets these keys, and with them
+all that it has proved of their partitions."""
 
 
 class ComparedBranches(NamedTuple):
     """The result of comparing one partition with the other owners, with a bit for each branch."""
 
     equal: int
-    decided: int  # only equal ones
+    decided: int  # a subset of ``equal``
 
 
 class SettledKeys:
@@ -48,9 +52,11 @@ class SettledKeys:
 
     Attributes:
         seed: the hash seed of the Merkle trees that were compared.
-        current, decided: by partition, a bit for each such branch.
-        unsettled: when each of these keys became so, in the clock's monotonic seconds.
-        missed: those of them of which a write may have ended without this holder.
+        current, decided: for each partition, a bit mask of its current branches, and a bit mask of
+            its decided branches.
+        unsettled: maps each unsettled key to the time when it became unsettled, in the clock's
+            monotonic seconds.
+        missed: the unsettled keys of which a write may have been answered without this holder.
         was_cached: keys that have left the read table only because a write of them was staged.
         damaged: partitions in which a read has failed, and no branch has been found equal since.
         losses: how often ``distrust`` or ``forget`` was called, or partitions have got new leases.
@@ -98,12 +104,14 @@ class SettledKeys:
         self.missed.discard(key)
 
     def on_compared(self, began: float, found: dict[int, ComparedBranches]) -> None:
-        """A comparison that ``began`` then has ended, with these results by partition."""
+        """Take in the results of a comparison, by partition. ``began`` is when it began."""
         for partition, (equal, decided) in found.items():
             self.current[partition] = self.current.get(partition, 0) | equal
             self.decided[partition] = self.decided.get(partition, 0) | decided
             if equal:
                 self.damaged.discard(partition)
+        # Settle each key whose branch is proved, unless the key was unsettled after the comparison
+        # began.
         for key, since in [*self.unsettled.items()]:
             if since < began and partition_of(key) in found:
                 equal, decided = found[partition_of(key)]
@@ -112,13 +120,14 @@ class SettledKeys:
                     self.settle(key)
 
     def distrust(self) -> None:
-        """Writes may have ended without this holder."""
+        """Treat no branch as current, because writes may have been answered without this holder."""
         self.current.clear()
         self.was_cached.clear()
         self.losses += 1
 
     def forget(self, partitions: Collection[int]) -> None:
-        """Rows of these partitions may have changed unnoticed."""
+        """Forget what is known of these partitions, because their rows may have changed
+        unnoticed."""
         self.losses += 1
         self.was_cached.clear()
         for partition in partitions:
@@ -128,8 +137,9 @@ class SettledKeys:
             self.settle(key)
 
     def prune(self) -> None:
-        """Keep the unsettled keys within their bound, and drop those that have no copies."""
-        # Locks have no copies, nor have the member's own rows, which sort from ``END_OF_DATA`` on.
+        """Drop the unsettled keys that are never read locally, and enforce ``UNSETTLED_MAX``."""
+        # Locks are never read locally. Nor are the member's internal rows, whose keys are not below
+        # ``END_OF_DATA``.
         for key in [key for key in self.unsettled if key >= END_OF_DATA or is_lock_row(key)]:
             self.settle(key)
         if len(self.unsettled) > UNSETTLED_MAX:

@@ -1,4 +1,5 @@
-"""The *lender*: a holder of read leases that passes its copies on to other processes.
+"""The *lender*: a holder of read leases that lets other processes cache some of its records.
 
-``lender.py`` grants loans, and ``loans.py`` recalls their keys.
+``lender.py`` grants these permissions, the *loans*. ``loans.py`` keeps track of the lent keys, and
+recalls a key from its borrowers before it changes.
 """

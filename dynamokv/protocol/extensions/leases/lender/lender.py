@@ -7,17 +7,20 @@ their copies. Before a lent key changes, the lender *recalls* it. A borrower is 
 an id that is new at each start. Loans are kept in memory, so one stored row, the *lending row*,
 tells this member after a restart that some may be running.
 
-A request has a rising ``number``, the ``wanted`` keys, the borrowed ones that were ``used`` since,
-with their ``hits``, and the ``unused`` ones that the borrower has dropped. If the lending row is
-missing, a request for a new loan only has it written, and is granted when it comes again.
+A request has a rising ``number`` and the ``wanted`` keys. It also reports which borrowed keys were
+``used`` lately, with their ``hits``, and which were ``unused``, and so dropped by the borrower. If
+the lending row is missing, a request for a new loan only causes that row to be written. The loan is
+granted when the borrower repeats its request.
 
-Only what this member may read locally can be lent. A borrower's reads count as its own, so a
-request that is refused for lack of leases may make it ask for them.
+This member can lend only the records that it may read locally itself. It counts a borrower's reads
+as its own reads. So a request that it refuses because it has no leases may prompt it to ask for
+leases.
 
 Rules:
     - A loan ends with the lender's leases. The borrower is told a shorter time, because its clock
       may run slower.
-    - No loan is granted before the lending row is durable, or renewed while a recall is overdue.
+    - No loan is granted before the lending row is durable. No loan is renewed while its borrower is
+      overdue with the answer to a recall.
     - A key is lent only if it has not changed while the borrower read it several times. So a
       counter is never lent, nor a session that changes with each request.
     - A borrower's hits count as reads of the lender, for its leases and for eviction.
@@ -50,23 +53,24 @@ from dynamokv.wire.messages.loans import (
 )
 
 BORROWERS_MAX: Final = 64
-"""The most borrowers of one lender. Each costs it two messages for each renewal."""
+"""The most borrowers of one lender. Each borrower costs the lender two messages per renewal."""
 
 LENT_MAX: Final = 131_072
-"""The most keys in all its loans together."""
+"""The most keys in all loans of one lender together."""
 
 COPY_BYTES_MAX: Final = 120 * 1024
-"""A larger copy would not fit into the table of a client."""
+"""The largest record that is lent. A larger record would not fit into a client's cache."""
 
 GRANT_BYTES: Final = 512 * 1024
-"""A grant takes no further copy beyond this size."""
+"""No further copy is added to a grant once it has reached this size."""
 
 REFUSAL_MS: Final = 30_000
 """For how long a borrower is refused for a reason that lasts, such as a setting."""
 
 OUTWEIGHED_MS: Final = 2000
-"""A borrower's pause while writes outweigh reads. Its repeated requests would count as reads, and
-begin leases that do not pay."""
+"""How long a borrower is refused while this member has no leases because writes outweigh reads. The
+borrower's repeated requests would otherwise count as reads, and start leases that cost more than
+they save."""
 
 GAP_LEASES: Final = 4
 """A loan that has run out can be renewed for this many lease times, unless a key was recalled
@@ -78,9 +82,10 @@ class Lender:
 
     Args:
         holder: keeps this member's leases; ``None`` if they are switched off.
-        copies: the records that it may read locally, and their ``loans``. Its ``partitions`` are
-            those that have all the leases they need, and ``until`` is when the first lease ends.
-        term: how long its leases last.
+        copies: the records that this member may read locally. ``copies.loans`` has what it has
+            lent, ``copies.partitions`` are the partitions that have all the leases they need, and
+            ``copies.until`` is when the first lease ends.
+        term: how long this member's leases last.
     """
 
     def __init__(
@@ -108,7 +113,8 @@ class Lender:
             self._loans.assume(self._term.assumed_until)
 
     def on_renewal(self, peer: bytes, request: LoanRequest) -> list[Effect] | None:
-        """``on_request`` for the fast path, which leaves new loans to the router (``None``)."""
+        """Renew a running loan on the fast path. Returns ``None`` for a new loan, so that the
+        router passes the request to ``on_request``."""
         return self.on_request(peer, request) if request.run in self._loans.running else None
 
     def on_request(self, peer: bytes, request: LoanRequest) -> list[Effect]:
@@ -123,8 +129,9 @@ class Lender:
         self._holder.on_borrowed(request.hits + len(request.wanted))
         left = self._copies.seconds_left()
         if left <= 0 or not self._copies.partitions:
-            # Each wanted key stands for ``READS_MIN`` reads. If even those would not make leases
-            # pay, the borrower has to pause. Otherwise it asks again with its next renewal.
+            # Each wanted key stands for ``READS_MIN`` reads. If leases would not be worth their
+            # cost even with those reads, the borrower has to pause. Otherwise it asks again with
+            # its next renewal.
             is_in_vain = self._holder.is_outweighed(READS_MIN * len(request.wanted))
             pause_ms = round(OUTWEIGHED_MS * state.settings.lease_time_scale) if is_in_vain else 0
             return [Send(peer, LoanRefused(NoLoan.NO_LEASES, pause_ms))]
@@ -170,8 +177,9 @@ class Lender:
         return LoanRefused(NoLoan.TOO_MANY, pause_ms) if is_full else None
 
     def _lend(self, loan: Loan, request: LoanRequest) -> dict[bytes, bytes]:
-        """The copies of those wanted keys that are worth lending, by name. ``spans_ms`` has the
-        time in which the borrower has read each several times."""
+        """Lend the wanted keys that are worth lending, and return their copies by name. For each
+        key, ``request.spans_ms`` has the time within which the borrower has read it several
+        times."""
         state = self._state
         copies = self._copies
         lent = dict[bytes, bytes]()
@@ -190,7 +198,8 @@ class Lender:
             # Too large, or written while the borrower was reading it, and so likely to change.
             if record and (len(record) > COPY_BYTES_MAX or _written_ms(record) > wall_ms - span_ms):
                 continue
-            # The record may be cold while the table has its copy. Then that one's size counts.
+            # The record may not be in memory although the read table has its copy. In that case,
+            # check the size of the copy.
             if (copy := copies.get(name)) is not None and (record or len(copy) <= COPY_BYTES_MAX):
                 self._loans.lend(loan, key)
                 lent[name] = copy
@@ -204,16 +213,17 @@ class Lender:
     def upkeep(self, now: float) -> list[Effect]:
         """Forget the loans that nobody renews, and delete the lending row once nobody reads.
 
-        An idle disk is not woken for that delete. A row that is left over does little harm: after a
-        crash, writes wait for one lease time.
+        The delete is put off while the disk is idle, so as not to wake it. A lending row that is
+        left over does little harm: after a crash, writes wait for one lease time.
         """
         loans = self._loans
         effects = list[Effect]()
         forgotten_before = now - GAP_LEASES * self._lease_seconds
         for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
             effects += loans.end(loan)
-        # A busy member keeps storing a ceiling for its hybrid clock, a little ahead of the time. An
-        # idle one writes nothing. So the age of the last ceiling tells whether the disk is at rest.
+        # A busy member keeps storing an upper limit for its hybrid clock, the *ceiling*, which is a
+        # little ahead of the time. An idle member writes nothing. So the age of the last ceiling
+        # tells whether the disk is at rest.
         ceiling_stored_ms = wall_ms_of(self._state.hybrid.ceiling) - limits.CLOCK_CEILING_STEP_MS
         is_resting = self._state.clock.wall_ms() >= ceiling_stored_ms + limits.CLOCK_CEILING_SYNC_MS
         is_kept = loans.running or self._copies.partitions or is_resting
@@ -227,7 +237,8 @@ class Lender:
         return [Write(reader.stage([(LENDING_ROW, LENDING)]), synced=True)]
 
     def close(self) -> list[Effect]:
-        """Delete the lending row, if all copies are back. The member holds no leases by now."""
+        """Delete the lending row, unless a recall is still open. The member holds no leases by
+        now."""
         if not self._has_row or self._loans.recalls:
             return []
         self._has_row = False

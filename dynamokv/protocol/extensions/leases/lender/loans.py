@@ -15,18 +15,22 @@ For example, a client has a loan until 10.0 s, and has borrowed the keys ``a`` a
 4. A frozen client says nothing. ``tick`` releases the answer at 10.0 s, when the loan has run out:
    it was *outwaited*. The client is then *paused*, which means that it gets no loan for a while.
 
-Loans are kept in memory. One stored row tells the next run that there may be some::
+Loans are kept in memory. One stored row tells this member after a restart that loans may be
+running::
 
     lending row = version u8 = 1             there while the member may have a loan running
 
 Rules:
-    - A key is recalled when its lender drops its copy. A recall ends with its answer, or with the
-      loan. The next loan of that borrower is then a new generation, which voids its copies.
-    - A borrower is paused if it is late once by much, or often by a little. All its keys are
-      recalled then, so it delays no further write. Stalls of the lender itself do not count: it
-      notices them by a timer that comes late.
-    - If one borrower after the other is outwaited, all new borrowers are paused: they may be one
-      process that is killed again and again. A borrower that was paused before does not count.
+    - A key is recalled when its lender drops its own copy. A recall ends when the borrower answers,
+      or when the loan ends. If the loan ends, the borrower's next loan has a new *generation*
+      number, which tells it to drop all its copies.
+    - A borrower is paused if it answers one recall very late, or many recalls a little late. All
+      its keys are recalled then, so it delays no further write. Time in which the lender itself was
+      stalled does not count against a borrower. The lender notices such a stall because its timer
+      fires late.
+    - If several borrowers are outwaited one after the other, all new borrowers are paused, because
+      they may be one process that is killed again and again. A borrower that was paused before is
+      not counted for this rule.
     - A member that finds the lending row at its start does not know what it has lent. So writes of
       all keys wait for one lease time.
 """
@@ -59,7 +63,7 @@ STALLED_SHARE_MAX: Final = 1 / 5
 time."""
 
 PAUSE_SECONDS: Final = 5.0
-"""The first pause of a slow borrower."""
+"""How long a slow borrower is refused the first time."""
 
 SERIES_LEASES: Final = (2, 120)
 """Detects a borrower in a crash loop, which would delay writes after each restart. If two loans run
@@ -67,7 +71,7 @@ out with unanswered recalls, 2 to 120 lease times apart, new borrowers are refus
 that run out closer together probably come from one failure."""
 
 NEWCOMERS: Final = -1
-"""Stands for the runs of all borrowers without a loan."""
+"""A placeholder run id. A pause under this id applies to all borrowers that have no loan."""
 
 
 class Loan(StallBudget):
@@ -75,10 +79,10 @@ class Loan(StallBudget):
 
     Attributes:
         peer, number: the sender of the last request that was granted, and its sequence number.
-        until: when it runs out, unless it is renewed.
+        until: when the loan runs out, unless it is renewed.
         keys: the rows that the borrower may have, and that are not being recalled.
         stalled_seconds, stalls_counted_at: a leaky bucket of the time for which the borrower has
-            delayed writes, and when ``add_stall`` last filled and drained it. Both are inherited.
+            delayed writes, and when ``add_stall`` last updated it. Both come from ``StallBudget``.
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
@@ -95,8 +99,10 @@ class _Recall(NamedTuple):
 
     Attributes:
         keys: the rows that it recalls; ``None`` if they are unknown, after a restart.
-        is_total: the lender has dropped all its copies, as when it gets new leases.
-        own_stalls: for how many seconds the lender itself had stalled before this recall.
+        is_total: whether the lender has dropped all its own copies since it lent these rows, as it
+            does after a gap in its leases.
+        own_stalls: the total seconds for which the lender itself had stalled when this recall
+            began.
     """
 
     loan: Loan
@@ -111,10 +117,10 @@ class Loans:
     """The loans of one lender.
 
     Attributes:
-        running: by the run of the borrower.
-        lent: the loans of each row.
-        recalls: those that have not ended, by id.
-        unsent: their messages, if no step has returned them yet (``flush``).
+        running: the loans, by the run of their borrower.
+        lent: for each lent row, the loans that include it.
+        recalls: the recalls that have not ended, by id.
+        unsent: the ``Recall`` messages that are queued, until ``flush`` returns them for sending.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -133,12 +139,13 @@ class Loans:
         self._own_stalls = 0.0  # the seconds by which this member's ticks have come late
 
     def row(self) -> Row:
-        """The lending row as it should be stored now. Its value ``None`` deletes it."""
+        """The lending row as it should be stored now. A value of ``None`` deletes the row."""
         return LENDING_ROW, LENDING if self.running else None
 
     def assume(self, until: float) -> None:
-        """After a restart, assume that the earlier run has lent any key until then. A stand-in loan
-        gets a recall of all keys, which is sent to nobody, and so ends only with that loan."""
+        """After a restart, assume that any key may be on loan until the time ``until``. This adds a
+        dummy loan with a recall of all keys. The recall is sent to nobody, so it stays open, and
+        delays writes, until the dummy loan runs out."""
         loan = self.running[NEWCOMERS] = Loan(NEWCOMERS, generation=0, until=until)
         self.recalls[0] = _Recall(loan, peer=b"", keys=None, since=until, is_total=True)
         self.due = until
@@ -149,7 +156,7 @@ class Loans:
             self.lent.setdefault(key, []).append(loan)
 
     def take_back(self, loan: Loan, keys: Iterable[bytes]) -> set[bytes]:
-        """Forget that these keys are lent. Returns those that were."""
+        """Remove these keys from the loan. Returns the keys that the loan did include."""
         taken = loan.keys.intersection(keys)
         loan.keys -= taken
         for key in taken:
@@ -188,14 +195,15 @@ class Loans:
         state.deadlines.idle_until = -inf  # have the node tick at once
 
     def flush(self) -> list[Effect]:
-        """The recalls to send. If no step asks for them, the next tick does."""
+        """Take the queued ``Recall`` messages for sending, and set the next timer. If nothing else
+        calls this, the next ``tick`` does."""
         effects = self.unsent[:]
         self.unsent.clear()
         now = self._state.clock.monotonic()
         self._note_own_stall(now)
         ends = [recall.loan.until for recall in self.recalls.values()]
-        # With leases turned off, there is only the end of the earlier run's loans to wait for.
-        # Otherwise tick often while a recall is open, so that a late tick reveals an own stall.
+        # With leases turned off, only the end of the earlier run's loans needs a timer. Otherwise
+        # tick often while a recall is open, so that a late tick reveals a stall of this member.
         look_at = now + (self._lease_seconds * QUICK_SHARE / 2 or inf)
         self.due = max(now, min(look_at, *ends)) if ends else inf
         deadlines = self._state.deadlines
@@ -209,12 +217,14 @@ class Loans:
             self.due = now
 
     def _late_from(self, recall: _Recall) -> float:
-        """From when the borrower is to blame that a recall has not ended."""
+        """The time from which an unanswered recall counts as a delay by the borrower. Stalls of
+        this member since the recall began push that time back."""
         quick = self._state.patience(self._lease_seconds * QUICK_SHARE, (recall.peer,))
         return recall.since + quick + self._own_stalls - recall.own_stalls
 
     def recalls_of_keys(self, keys: Collection[bytes]) -> set[int]:
-        """The ids of the open recalls that may concern these rows; without rows, of all."""
+        """The ids of the open recalls that may concern these rows. If ``keys`` is empty, the ids of
+        all open recalls."""
         recalls = self.recalls.items()
         if not keys:
             return set(self.recalls)
@@ -226,15 +236,18 @@ class Loans:
         return {id for id, recall in self.recalls.items() if recall.is_total}
 
     def after(self, recalls: set[int], then: Callable[[], list[Effect]]) -> list[Effect]:
-        """Go on when these recalls have ended; at once if there are none."""
+        """Call ``then`` when these recalls have ended, or at once if there are none."""
         if not recalls:
             return then()
         self._waiting.append((recalls, then))
         return self.flush()
 
     def is_overdue(self, loan: Loan, since: float) -> bool:
-        """Whether a borrower has left a recall from before this time unanswered. A total one is
-        overdue at once: writes may have ended without the lender, and without waiting for it."""
+        """Whether the borrower has yet to answer a recall that began before the time ``since``.
+
+        A recall with ``is_total`` is overdue at once. The lender has dropped all its copies because
+        writes may have been answered without it, and those writes have not waited for the recall.
+        """
         return any(it.is_total or it.since < since for it in self._recalls_of(loan))
 
     def _recalls_of(self, loan: Loan) -> list[_Recall]:
@@ -248,7 +261,8 @@ class Loans:
         return self._finish([message.id])
 
     def _judge(self, recall: _Recall, now: float) -> None:
-        """Account for the time that a recall has taken. Those that wait together count once."""
+        """Charge the borrower for a late answer to a recall, and pause it if it has delayed writes
+        too much. Time in which several of its recalls were open is charged only once."""
         loan = recall.loan
         self._note_own_stall(now)
         uncounted_from = max(self._late_from(recall), loan.stalls_counted_at)
