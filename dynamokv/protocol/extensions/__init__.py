@@ -5,6 +5,7 @@
 - ``eviction`` and ``clearing`` remove the entries of caches.
 - ``polls`` tells subscribers of changed keys and of published messages.
 
-``state`` adds their parts to the state of a member, and overrides the extension points of
-``NodeState``. The Dynamo imports nothing from here.
+The module ``state`` adds the parts of these features to the state of a member, and overrides the
+extension points of ``NodeState``. The code that implements Dynamo's own design imports nothing from
+this package.
 """

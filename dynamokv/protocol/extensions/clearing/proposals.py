@@ -8,14 +8,17 @@ found none (``Swept``). A *round* ends when every owner has reported a clean pas
 Whenever the leader has no other change to propose, it asks ``next_record``.
 
 Rules:
-    - A request or a report counts only under the epoch that it names. A late request would clear
-      what was written after its call had returned.
-    - The marks go when every owner has found no cleared value, for several rounds, and no partition
-      moves. One round is not enough, because repair may copy a value behind an owner's sweep.
-    - A copy that comes later still cannot bring back a value that was acknowledged or read. A
-      majority held that value, and each of them is clean only once it stores a later Paxos write of
-      the key. Every quorum sees that write, and prefers it. By the time it is collected as a
-      tombstone, the owners refuse so old a copy.
+    - A request or a report counts only while the topology still has the epoch (the serial number)
+      that the message names. Otherwise a late request would clear what was written after its call
+      had returned.
+    - The marks are removed after several rounds in a row with only clean passes, provided that no
+      partition is moving. One round is not enough, because repair may copy a hidden value into a
+      range that an owner's pass has already read.
+    - Even if a hidden value is copied to an owner after the marks are gone, it cannot come back,
+      provided that it was ever acknowledged or read. A majority of the owners held such a value,
+      and each of them reports a clean pass only once it stores a later Paxos write of the key.
+      Every quorum sees that later write, and prefers it. If that write is a tombstone, it is
+      garbage-collected in the end, but by then the owners refuse a copy as old as the hidden value.
 """
 
 from __future__ import annotations
@@ -30,11 +33,13 @@ from dynamokv.ring.record import RingRecord, Selection
 from dynamokv.wire.messages.clears import Swept, WantClear
 
 CLEAN_ROUNDS: Final = 3
-"""Each pass of the third round begins after all passes of the first have ended."""
+"""How many clean rounds must end before the marks are removed. With three, each pass of the last
+round begins after all passes of the first round have ended."""
 
 
 class ClearProposals:
-    """What one member has heard under the present epoch. ``wake`` has the next record proposed."""
+    """The requests for marks and the reports of passes that this member has received under the
+    present topology. ``wake`` prompts the leader to propose its next topology."""
 
     def __init__(self, ring: RingMap, wake: Callable[[], None]) -> None:
         self._ring = ring
@@ -42,11 +47,13 @@ class ClearProposals:
         self.reset()
 
     def reset(self) -> None:
-        """Another epoch begins."""
+        """Forget all requests and reports, because the topology has changed."""
         self._wanted: set[Selection] = set()  # the marks to add, as (prefix, key lengths)
         self._absent: set[bytes] = set()  # the members for which the clears will not wait
-        self._clean: set[bytes] = set()  # those with a clean pass in the present round
-        self._rounds = 0  # since the last pass that was not clean
+        # The members that have reported a clean pass in the present round.
+        self._clean: set[bytes] = set()
+        # The number of rounds since the last pass that was not clean.
+        self._rounds = 0
 
     def on_want(self, _: bytes, want: WantClear) -> list[Effect]:
         wanted = self._wanted | {(want.prefix, tuple(want.lengths))}
@@ -69,7 +76,8 @@ class ClearProposals:
         return []
 
     def next_record(self, topology: RingRecord) -> RingRecord | None:
-        """The topology with the wanted marks, or without any once they are swept; else None."""
+        """The next topology to propose, or ``None``. It adds the wanted marks, or it removes all
+        marks once their hidden values are deleted."""
         if self._wanted:
             return topology.cleared(self._wanted, self._absent)
         if self._rounds >= CLEAN_ROUNDS and not any(topology.moves):

@@ -1,28 +1,34 @@
 """The background sweep, which turns cleared values into tombstones, and so frees their space.
 
 Clearing a cache only adds a *mark* to the topology: a range tombstone that hides the atomic keys
-with a prefix. Any Paxos round on such a key *decides* the clearing: it writes the key without its
-value. So while there are marks, each member scans their ranges in *passes*, and starts a round for
-each hidden value. It tells the leader whether a pass was *clean*, that is, found none. When all
-are, the leader removes the marks.
+with a prefix. Any Paxos round on such a key writes the key again without its value. So while there
+are marks, each member scans the marked key ranges in *passes*, and starts a Paxos round for each
+hidden value. It tells the leader whether a pass was *clean*, that is, found no hidden value. When
+the passes of all members are clean, the leader removes the marks.
 
-Each ``step`` waits until the requests of the last one have ended, and then does the first of these
-that has work: delete the hidden values that were found, delete the parts that those have left
-behind, read the next page, begin a pass.
+Each ``step`` waits until the requests of the previous step have ended. It then does the first of
+these tasks for which there is work:
+
+1. Delete the hidden values that were found.
+2. Delete the parts of large entries whose heads were deleted (see the rules).
+3. Read the next page of the pass.
+4. Begin a pass.
 
 Rules:
-    - The round is started by a delete whose condition never holds. So the round removes a hidden
-      value, and the delete itself spares one that was written meanwhile.
-    - A key that a transaction holds (its content is an ``INTENT``) refuses deletes. Its round is
-      started by a release that names no transaction, and so does nothing by itself either.
-      Otherwise a dead caller would keep the mark for ever.
-    - The first owner that is up deletes for all. The others only report what they still hold, and
-      anti-entropy brings them level.
-    - Keys that applications watch come first, and do not wait for the background rate: a watcher
-      reads its key again only after a write.
+    - The sweep starts a Paxos round by sending a delete whose condition never holds. The round
+      removes a hidden value in any case, and the delete does no harm to a value that was written
+      meanwhile.
+    - A key that a transaction holds (its content is an ``INTENT``) refuses deletes. For such a key,
+      the sweep starts the round by a request to release the key. That request names no transaction,
+      and so does no harm either. Without it, a transaction whose caller has died would keep the
+      mark in the topology for ever.
+    - The first owner of a key that is up deletes the value for all owners. The other owners only
+      report whether they still hold hidden values, and anti-entropy brings them up to date.
+    - Keys that applications watch come first, and are exempt from the rate limit on background
+      work. A watcher reads its key again only after a write, so it misses the clear until then.
     - A large entry is stored as a *head* that lists its *parts*, each under a key of its own. The
-      parts are deleted after the head, because the caller of the clear may have exited. They stay
-      if the key still holds that head, which a repeated write may have stored again.
+      sweep deletes the parts after the head, because the caller of the clear may have exited. The
+      parts stay if the key still holds the same head, which a repeated write may have stored again.
     - A pass is clean only if it has read all of this member's copies under one stored topology.
 """
 
@@ -69,7 +75,8 @@ REST_SECONDS: Final = 3.0
 """The pause between two passes."""
 
 AWAY_SECONDS: Final = 60.0
-"""The pause after a clean pass while a member is away, so that the marks have to stay."""
+"""The pause after a clean pass while a member is down. The marks have to stay until that member
+returns, so there is no hurry."""
 
 WATCH_SECONDS: Final = 1.0
 """Time between two checks of the watched keys, whose first delete may have failed."""
@@ -104,19 +111,24 @@ class ClearSweep(BackgroundTask):
         self._pending = pending
         self._coordinate = coordinate
         self._tell_leader = tell_leader
-        self._ranges: list[Range] = []  # what the pass has yet to read, the last first
-        self._deletes: list[_Deletes] = []  # the last first
+        # The ranges that the pass has yet to read, and the deletes that it has yet to send. Both
+        # lists are worked off from the end.
+        self._ranges: list[Range] = []
+        self._deletes: list[_Deletes] = []
         # By the row of a head that is being deleted, the names of its parts.
         self._heads: dict[bytes, list[bytes]] = {}
         self._orphans: list[bytes] = []  # the names of parts whose heads have gone
-        self._tickets: list[int] = []  # of the requests that were sent last
-        self._epoch = 0  # under which the present pass began
+        # The tickets (local ids) of the requests that the last step has sent.
+        self._tickets: list[int] = []
+        # The epoch of the topology under which the present pass began.
+        self._epoch = 0
         self._is_clean = False  # the pass has found nothing so far
         # When the next pass begins, and when the watched keys are checked next.
         self._pass_at = self._watch_at = 0.0
 
     def reschedule(self) -> None:
-        """The topology is new. A pass goes on, or frequent clears would keep it from its end."""
+        """React to a new topology. A pass in progress is not restarted, or frequent clears would
+        keep it from ever ending."""
         self.due = self._watch_at = now = self.state.clock.monotonic()
         # A full member begins at once. Others wait a moment, unless a pass is about to begin.
         if self.state.health.memory_full:
@@ -138,7 +150,8 @@ class ClearSweep(BackgroundTask):
             self._deletes = [
                 _Deletes(keys[at : at + ROWS_AT_ONCE], as_batch=False) for at in starts
             ]
-        in_memory = self.state.reader.working_set.has  # if not, it fetches them for a later step
+        # If rows are not in memory, ``has`` starts to fetch them from the disk for a later step.
+        in_memory = self.state.reader.working_set.has
         while self._deletes:
             if not in_memory(self._deletes[-1].keys):
                 return []
@@ -180,10 +193,10 @@ class ClearSweep(BackgroundTask):
         keys = [key for key, row in page.rows if has_cleared_value(state.ring.clears, key, row)]
         # Charge the background rate no bytes, but one row for the page, and one for each delete.
         state.load.background_rate.spend(now, 0, 1 + len(keys))
-        # A copy that is unfit for listings may lack rows, so finding nothing in it proves nothing.
+        # A copy that may not serve listings may lack rows, so finding nothing in it proves nothing.
         if keys or state.health.why_not(eligibility.LIST, [partition]):
             self._is_clean = False
-        # Each attempt skips the keys that an earlier one has deleted.
+        # Delete the keys in three attempts. Each attempt skips the keys that are deleted by then.
         attempts = [
             _Deletes(keys[:1], as_batch=False),  # wins the Paxos ballot, which a batch cannot
             _Deletes(keys, as_batch=True),
@@ -246,7 +259,8 @@ class ClearSweep(BackgroundTask):
         return self._send([batch_of(requests)] if as_batch else requests)
 
     def _send(self, requests: list[Any]) -> list[Effect]:
-        # The core's own tickets lie below this negative number, so no caller gets their answers.
+        # ``BACKGROUND_TICKETS`` is negative. Tickets below it belong to the member's own requests,
+        # so no caller gets their answers.
         self._tickets = [BACKGROUND_TICKETS - self.state.new_id() for _ in requests]
         effects: list[Effect] = []
         for ticket, request in zip(self._tickets, requests, strict=True):
@@ -254,11 +268,11 @@ class ClearSweep(BackgroundTask):
         return effects
 
     def _clearing_request(self, key: bytes) -> AtomicRequest:
-        """A request that changes nothing by itself, and that the row does not refuse."""
+        """A request that starts a Paxos round on the row, but changes nothing by itself."""
         name = key[ROW_PREFIX_BYTES:]
         register = latest(self.state.store.peek(key) or b"")
         if register is None or not register.content.startswith(INTENT):
-            # The version 0 asks for a key without value, which has nothing to delete.
+            # The delete applies only at version 0, that is, if the key has no value to delete.
             return conditional_delete(self.state, name, expected=0)
         return AtomicRequest(
             id=0,

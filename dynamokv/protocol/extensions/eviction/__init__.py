@@ -2,17 +2,21 @@
 values, and then the least useful of those that the application has *marked* as evictable.
 
 - ``use_times`` notes the reads of each key, and ``candidates`` says what may be removed.
-- ``sampling`` finds candidates, ``policy`` ranks them, ``evictor`` decides when and how many go.
-- ``removal`` takes them from all owners.
-- ``backpressure`` lets writes wait for the room, and ``oversize`` finds those that cannot fit.
-- ``expiry_sweep`` frees expired values while a member is away, also far from a bound.
-- ``budget`` has the bound on a shared volume, and ``shedding`` evicts to shorten a hand-over.
+- ``sampling`` finds candidates, ``policy`` ranks them, and ``evictor`` decides when to evict, and
+  how many values.
+- ``removal`` deletes the chosen values at all owners.
+- ``backpressure`` lets writes wait for room, and ``oversize`` finds the writes that can never fit.
+- ``expiry_sweep`` frees expired values while a member is down, even if the store is far from its
+  bound.
+- ``budget`` computes the bound on a volume that other programs share.
+- ``shedding`` evicts at a member that leaves the ring, so that it has less data to hand over.
 - ``dispatch`` connects these with the node.
 
 Rules:
     - Each member keeps its own bound, and needs no leader for that. An eviction is a replicated
       write, so the owner with the least room decides for all owners of a key.
-    - A removal names the version that was chosen. A value that is written meanwhile stays.
-    - What remains is a tombstone, which is collected like any other. Until then it keeps replicas,
-      hints and copies from bringing back the value, or an older one.
+    - A removal names the version that was chosen for eviction. If the key has been written again
+      meanwhile, the new value stays.
+    - An eviction leaves a tombstone, which is garbage-collected like any other. Until then, the
+      tombstone keeps other replicas and hints from bringing back the value, or an older one.
 """

@@ -3,26 +3,27 @@
 Eviction runs in the background, so a burst of writes can outrun it. Refusing those writes would
 make a cache fail just because it is full, which is its normal state. So they wait a moment.
 
-A *share* is a part of the store's size limit, its *bound*. A value is *marked* if the application
-has written it as a cache entry. Only those may be evicted before they expire. The evictor's
-``has_hope`` is false once it has searched in vain, and waiting would then be useless.
+The store's size limit is its *bound*, and a *share* is a fraction of the bound. A value is *marked*
+if the application has written it as a cache entry. Only marked values may be evicted before they
+expire. The evictor's ``has_hope`` is false once it has found nothing to evict, and waiting would
+then be useless.
 
-Near the bound, the router passes each write to ``hold`` first, which may defer it. It comes there
-again once its ``_WaitingWrite`` lets it go.
+Near the bound, the router passes each write to ``hold`` first, which may defer it. The router
+passes a deferred write to ``hold`` again once ``_WaitingWrite.may_go`` allows that.
 
-The messages that write are the requests of callers (``PutRequest``, ``AtomicRequest``,
-``AtomicBatch``), and those by which a coordinator sends its records to a replica. A write *grows*
-if it would add data.
+Two kinds of message count as writes: the requests of callers (``PutRequest``, ``AtomicRequest``,
+``AtomicBatch``), and the messages by which a coordinator sends its records to a replica. A write
+*grows* if it would add data.
 
 Rules:
     - A write waits before any work is done for it, as if the network were slow. So waiting breaks
       no rule of the protocol.
-    - Whatever adds no data never waits for room. An eviction is such a write.
+    - A write that adds no data never waits for room. An eviction is such a write.
     - The last part of the room is for unmarked data. If nothing can be evicted, a coordinator
       refuses marked values early, so that a cache does not take the room of sessions.
-    - Writes count while they are queued for the disk, and from their admission until the store has
-      changed. Otherwise a burst would pass the bound at once, and its refused commit would fail the
-      small writes beside it.
+    - The used room includes the writes that are queued for the disk, and the admitted writes that
+      the store's size does not show yet. Otherwise a burst of writes would exceed the bound at
+      once. The store would refuse their commit, and so also fail the small writes in that commit.
     - A write waits for at most half of its timeout. Then it goes on, and a full store refuses it.
 """
 
@@ -58,7 +59,7 @@ ADMITTED_SECONDS: Final = 0.05
 conditional write may fail, and then never shows in that size."""
 
 WAITING_SHARE_MAX: Final = 1 / 2
-"""The most room that is made for waiting writes at once."""
+"""The largest share of the bound that the evictor frees for waiting writes at once."""
 
 _OF_REPLICAS: Final = (m.Replicate, atomic.Accept, atomic.AcceptAll)
 
@@ -70,7 +71,8 @@ class _WaitingWrite(WaitCondition):
     """A write that may have to wait.
 
     Attributes:
-        share_max: the share of the bound up to which it fits.
+        share_max: the write fits if the store, including this write, uses less than this share of
+            its bound.
         until: when it stops waiting, in monotonic seconds.
     """
 
@@ -98,11 +100,12 @@ class _WaitingWrite(WaitCondition):
 
 
 class WaitingWrites:
-    """The room of one member's store.
+    """Decides which writes must wait for room in one member's store, and keeps track of them.
 
     Attributes:
-        writes: those that wait for it, oldest first.
-        released: the origins of those that have waited, and pass when they come again.
+        writes: the writes that wait for room, oldest first.
+        released: the origins of the writes that have finished waiting. They do not wait again when
+            they return to ``hold``.
     """
 
     def __init__(
@@ -121,8 +124,9 @@ class WaitingWrites:
         self._evictor = evictor
         self._pending = pending
         self._oversize = Oversize(state.ring, state.reader, state.read_budget, state.clock, store)
-        # The store's used share when it was last read, the bytes admitted since, which it does not
-        # show yet, and until when these count.
+        # ``_share`` is the store's used share when it was last read. ``_admitted_bytes`` were
+        # admitted since then, so ``_share`` does not include them. They count as used room until
+        # ``_counts_until``.
         self._share = 0.0
         self._admitted_bytes = 0
         self._counts_until = -inf
@@ -171,9 +175,9 @@ class WaitingWrites:
             self._state.deadlines.report(self._evictor.due)
 
     def _share_with(self, size_bytes: int, now: float) -> float:
-        """The used share of the store, counting the writes on their way and this many bytes. A new
-        ``used_share`` is taken to include the writes admitted so far, so their count begins
-        again."""
+        """The share of the bound that is used, including the admitted writes and ``size_bytes``
+        more. When the store reports a new ``used_share``, that is assumed to include the writes
+        admitted so far, so ``_admitted_bytes`` is reset."""
         share = self._store.used_share
         queued_bytes = self._state.reader.queued_bytes
         if share != self._share or (now >= self._counts_until and not queued_bytes):
@@ -184,8 +188,9 @@ class WaitingWrites:
         return share + (self._admitted_bytes + size_bytes) / self._store.limit_bytes
 
     def keep_waiting(self, write: _WaitingWrite) -> bool:
-        """Decide whether a write waits: it does not fit yet, and there is hope. This also updates
-        the evictor's ``has_hope``, and makes it hurry for a write that waits."""
+        """Whether a write has to wait: it does not fit yet, but room may still become free in time.
+        This also updates the evictor's ``has_hope``, and makes the evictor hurry if the write
+        waits."""
         evictor = self._evictor
         now = self._state.clock.monotonic()
         if self._state.health.closing:
@@ -196,16 +201,17 @@ class WaitingWrites:
         # A member *abstains*, and evicts nothing, if other programs have filled its volume while
         # the other owners have room. An eviction would remove the values from those owners too.
         evictor.has_hope = evictor.has_hope and not self._budget.abstains
-        # The write would fit without the admitted ones, and those may yet fail or replace values.
+        # Whether the write might fit after all: the store itself has room, and the writes admitted
+        # earlier may yet fail, or merely replace values.
         is_uncertain = self._admitted_bytes > 0 and self._share < write.share_max
         if evictor.has_hope and now < write.until:
             self._wake(now, is_urgent=True)
         return now < write.until and (evictor.has_hope or is_uncertain)
 
     def _admit(self, origin: Origin, message: Any, size_bytes: int) -> list[Effect] | None:
-        """Count a write as admitted and return ``None``, or turn a marked one away for lack of
-        room. ``pass_on`` refuses a peer's write, and forwards the application's to the other
-        owners."""
+        """Count a write as admitted, and return ``None``. But if the write has a marked value and
+        the store is nearly full, return the effects of ``pass_on``, which refuses a peer's write,
+        and forwards the application's write to the other owners."""
         is_closing = self._state.health.closing
         if self._store.used_share < MARKED_MAX or not _is_marked(message) or is_closing:
             self._admitted_bytes += size_bytes
@@ -233,16 +239,18 @@ class WaitingWrites:
         # A large cache entry is written as several keys, its *parts*.
         is_part = type(message) is atomic.AtomicRequest and parts_beside(message.names[0])
         if is_part and _is_marked(message):
-            # ``USAGE`` is final, so no other owner is tried. If one took the part, it would
-            # replicate it to this member, whose cache would be emptied in vain.
+            # After the error ``USAGE``, the caller tries no other owner. If another owner took the
+            # part, it would replicate the part to this member, whose cache would be emptied in
+            # vain.
             veto = m.Failed.because(origin.id, m.FailedCode.USAGE, full.text, m.NO_ROOM)
             return [answer(origin, veto)]
         return self._pending.pass_on(origin, message, full)
 
 
 def _is_marked(message: Any) -> bool:
-    """Whether this is a caller's request with a marked value. A message to a replica never counts:
-    its coordinator has stored the value, so the replica takes it for as long as any other data."""
+    """Whether this is a caller's request with a marked value. A message to a replica never counts
+    as marked. Its coordinator has already stored the value, so the replica accepts it whenever it
+    would accept unmarked data."""
     if isinstance(message, _OF_REPLICAS):
         return False
     if type(message) is m.PutRequest:

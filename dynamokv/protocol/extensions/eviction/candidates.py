@@ -1,14 +1,15 @@
 """Candidates for eviction: decides whether a stored row holds a value that may be removed.
 
-That is a value which has an expiry and at least ``SMALL_BYTES``, or one that is *marked*: the
-application has written it as a cache entry, with a prefix that says so. Eviction and the sweep of
-expired values call ``candidate_of`` for each row that they scan.
+Two kinds of value may be removed. One is a value that has an expiry and at least ``SMALL_BYTES``.
+The other is a *marked* value: the application has written it as a cache entry, with a prefix that
+says so. Eviction and the sweep of expired values call ``candidate_of`` for each row that they scan.
 
 Rules:
     - An ordinary key is marked only if all of its siblings are, and expires with the last of them.
     - A lock is no candidate: it ends by its owners' timers, not by a wall clock.
-    - Nor is a set or a counter. Their siblings also record removed elements and resets, which count
-      after the sibling's expiry. Without them, what was removed could come back.
+    - Nor is a set or a counter a candidate. Their siblings also record removed elements and resets,
+      and these records still matter after the sibling has expired. Without them, a removed element
+      or an old count could come back.
 """
 
 from __future__ import annotations
@@ -26,17 +27,19 @@ from dynamokv.records.set_values import SET_HEADER
 from dynamokv.util.classes import NamedTuple
 
 SMALL_BYTES: Final = 256
-"""A smaller value takes less room than its tombstone. Its removal gains little until that is
-collected, and an expired value is collected just as early if no tombstone is written."""
+"""A value below this size takes less room than its tombstone. Removing it gains little until the
+tombstone is garbage-collected, and an expired value is collected just as early if no tombstone is
+written."""
 
 
 class Candidate(NamedTuple):
     """A row with a value that can be removed, now or when it has expired.
 
     Attributes:
-        digest: of the record as it was scanned. The value is removed only if that is unchanged.
-        version: of an atomic key; 0 for an ordinary one.
-        expires_ms: 0 for never.
+        digest: the hash of the record as it was scanned. The value is removed only if the record
+            still has this hash.
+        version: the version number of an atomic key; 0 for an ordinary key.
+        expires_ms: when the value expires; 0 for never.
     """
 
     key: bytes
@@ -60,7 +63,7 @@ class Candidate(NamedTuple):
 
 
 def is_evictable(row: Row) -> bool:
-    """Whether any row of a store is a cache entry."""
+    """Whether this row holds a cache entry. It may be any row of a store, even an internal one."""
     key, record = row
     found = candidate_of(key, record) if record and key < END_OF_DATA else None
     return found is not None and found.is_marked
@@ -82,10 +85,12 @@ def _atomic(key: bytes, record: bytes) -> Candidate | None:
     if register is None or not register.content:
         return None
     content = register.content
-    # The time of the last write is in its dot. A touch of an atomic key makes a new dot, although
-    # the key's version number stays.
+    # The time of the last write is in that write's *dot*, its entry in the vector clock. A touch of
+    # an atomic key counts as a write here: it makes a new dot, although the key's version number
+    # stays.
     written_ms = wall_ms_of(max(dot.time for dot in records.dots_of(record)))
-    # An atomic key has two marks: for a whole value, and for the head of one that is split.
+    # ``KINDS`` has two prefixes: one for a whole cache entry, and one for the head of an entry that
+    # is split into parts.
     is_marked = content.startswith(evictable.KINDS)
     return Candidate(
         key,

@@ -1,19 +1,19 @@
-"""Active expiry while a member is away: frees the values that collection would have deleted.
+"""Frees expired values while a member is down, because garbage collection cannot run then.
 
-Tombstone collection needs all members. Without this sweep, the store of a cache would grow for as
-long as one is down.
+Normally, garbage collection deletes expired values together with old tombstones. But it needs all
+members. Without this sweep, the store of a cache would grow for as long as any member is down.
 
-The sweep goes through the partitions. The *expiry index* of each says where its expired rows are:
-it *lists* some by key, and knows others only by *spans*, key ranges that have to be scanned. Each
-``step`` reads a few of those rows, or has the ``Remover`` turn the expired values among them into
-tombstones at all owners.
+The sweep goes through the partitions. Each partition has an *expiry index*, which says where its
+expired rows are. The index *lists* some rows by key, and knows the other rows only by *spans*, key
+ranges that have to be scanned. Each ``step`` reads a few of these rows, or has the ``Remover`` turn
+the expired values among them into tombstones at all owners.
 
 Rules:
     - A value is freed ``tombstone_grace`` after its expiry, as collection would do.
-    - Of the owners that are up, the first one frees it for all.
-    - The sweep reads only what the index leads to. The rows stay in the index until they are
-      collected, so a listed one is read by the first sweep after it expired, and again only if a
-      removal has failed.
+    - Of a value's owners that are up, the first one frees the value at all owners.
+    - The sweep reads only the rows that the index leads to. A freed row stays in the index until it
+      is collected, so the sweep remembers how far it has got. It reads a listed row once after the
+      row has expired, and again only if a removal has failed.
     - The sweep gives way to requests, and rests far longer than it reads.
 """
 
@@ -41,9 +41,9 @@ from dynamokv.records.keys import partition_of
 class ExpirySweep(BackgroundTask):
     """The sweep of one member.
 
-    The base class calls ``step`` at the time ``due``, which is ``inf`` between two sweeps, as
-    ``sleep`` leaves it. Its ``look_up`` and ``scan`` read one page, and call ``on_damage`` if that
-    fails.
+    The base class calls ``step`` at the time ``due``. Between two sweeps, ``sleep`` has set ``due``
+    to ``inf``. The methods ``look_up`` and ``scan`` of the base class read one page, and call
+    ``on_damage`` if that fails.
     """
 
     name = "freeing"
@@ -52,16 +52,18 @@ class ExpirySweep(BackgroundTask):
     def __init__(self, state: ExtendedState, remover: Remover) -> None:
         super().__init__(state)
         self._remover = remover
-        # What this sweep has yet to read: partitions, and the rows and ranges of the present one.
+        # What this sweep has yet to read: further partitions, and the listed rows and the ranges of
+        # the present partition.
         self._partitions: deque[int] = deque()
         self._keys: list[bytes] = []
         self._ranges: list[Range] = []
         self._partition = 0
-        # The time by which these rows have expired.
+        # This sweep frees the values that had expired by this wall time.
         self._before_ms = 0
         # By partition, the expiry (a hybrid-clock time) up to which its listed rows have been read.
         self._read_up_to: dict[int, int] = {}
-        # By row, because the index may lead to one twice: by its list, and by spans that overlap.
+        # The values to free. They are kept by row, because the index may lead to a row twice: by
+        # its list, and by spans that overlap.
         self._expired: dict[bytes, Candidate] = {}
         self._began = 0.0
         self._next_at = inf
@@ -99,7 +101,8 @@ class ExpirySweep(BackgroundTask):
         return super().on_damage(partition, error)
 
     def _poll(self, now: float) -> list[Effect]:
-        """Check the removal. If it has left some values, the next sweep reads their rows again."""
+        """Poll the removal. If it has failed for some values, the next sweep reads their rows
+        again."""
         remover = self._remover
         victims = remover.victims
         effects = remover.poll(now)
@@ -114,7 +117,8 @@ class ExpirySweep(BackgroundTask):
         while left > 0 and self._seek_rows() and (page := self._page(left)):
             left -= page.cost  # the time that the read took, as a number of small rows
             for key, record in page.rows:
-                # ``is_passing``: all its versions expire, or are tombstones. It decodes nothing.
+                # ``is_passing`` is a quick test, without decoding, that each version of the record
+                # has an expiry or is a tombstone.
                 value = candidate_of(key, record) if record and records.is_passing(record) else None
                 # A small value is left to collection, because its tombstone would free no room.
                 if value is not None and value.has_expired(self._before_ms) and not value.is_small:
@@ -134,7 +138,7 @@ class ExpirySweep(BackgroundTask):
 
     def _seek_rows(self) -> bool:
         """Go on to the next partition in which this member may have rows to free, unless the
-        present one has some left. Returns whether there is one."""
+        present partition has rows left. Returns whether there are rows to read."""
         state = self.state
         horizon = time_at(max(0, self._before_ms))
         while self._partitions and not (self._keys or self._ranges):

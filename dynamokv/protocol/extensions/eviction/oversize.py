@@ -1,23 +1,25 @@
-"""Admission by size: an entry that no eviction could make room for is refused before any begins.
+"""Refuses an entry for which no eviction could make room, before anything is evicted for it.
 
 Otherwise a 200 MiB entry, written to a cache of 100 MiB, would evict all other entries, and still
 fail in the end.
 
-A store has a size limit, its *room*. Near it, eviction removes *marked* values, which the
-application has written as cache entries, and expired ones. All other data *stays*. A large entry is
-written as several keys, its *parts*, whose names tell the size of the whole.
+A store has a size limit, its *room*. Near that limit, eviction removes expired values, and *marked*
+values, which the application has written as cache entries. All other data *stays*. A large entry is
+written as several keys, its *parts*. The name of each part tells the size of the whole entry.
 
 Before a large write waits for eviction, its coordinator asks ``refused_bytes``. Eviction begins
 when the share ``START`` of the room is used, and ends at the share ``TARGET``.
 
 Rules:
-    - A part is judged as its whole entry, or as much of that as this member owns. Each part alone
-      would fit, and the last would find the cache empty.
+    - A part is judged by the total size of those parts of its entry that this member owns.
+      Otherwise each part alone would fit, and the cache would be emptied before the last part
+      fails.
     - A marked entry has to fit beside the data that stays, below the share at which eviction ends.
-      Otherwise it would evict all others, and then itself.
+      Otherwise eviction would remove all other entries, and then the new entry itself.
     - An unmarked entry is refused only if it cannot be stored anyway, and the attempt would evict
       other values.
-    - The data that stays is estimated by a short scan, the *survey*: rather too low than too high.
+    - The size of the data that stays is estimated by a short scan, the *survey*. The estimate is
+      meant to be too low rather than too high, so that an entry that fits is not refused.
 """
 
 from __future__ import annotations
@@ -42,10 +44,11 @@ from dynamokv.wire.messages import PutRequest
 from dynamokv.wire.messages.atomic import calls_of
 
 LARGE_SHARE: Final = 1 / 16
-"""Entries from this share of the room are judged. A smaller one evicts little, even in vain."""
+"""Only entries that take at least this share of the room are checked. A smaller entry evicts
+little, even if it fails in the end."""
 
 LARGE_BYTES_MIN: Final = 16_384
-"""No smaller value is looked at, whatever the room."""
+"""A value below this size is never checked, however small the room is."""
 
 SURVEY_ROWS: Final = 4096
 SURVEY_BYTES: Final = 32 * PART_BYTES
@@ -53,10 +56,12 @@ SURVEY_SECONDS: Final = 1.0
 """The most that one survey reads, and how long its result is used."""
 
 READ_SECONDS_MAX: Final = 0.1
-"""A write waits for the survey, which is therefore one step. On a slow disk it ends early."""
+"""The time limit of a survey. A write waits for the survey, which therefore runs without pauses,
+and ends early on a slow disk."""
 
 PACKED_BYTES: Final = 65_536
-"""This much of the data that stays is compressed, to learn how small a store may make it."""
+"""The survey compresses this many bytes of the data that stays, to learn how much a store may
+shrink that data."""
 
 
 class Oversize:
@@ -116,7 +121,8 @@ class Oversize:
         ends_at = self._surveyed_at + READ_SECONDS_MAX
         position = None
         while not scanner.turns and rows < SURVEY_ROWS and read < SURVEY_BYTES:
-            # The scanner stands still at a cold row, which cannot arrive within this step.
+            # The scanner does not advance past a row that has to be fetched from the disk, and such
+            # a row cannot arrive during the survey.
             is_late = scanner.position == position or self._clock.monotonic() > ends_at
             if is_late:
                 break
@@ -133,14 +139,15 @@ class Oversize:
                     sample += record[: PACKED_BYTES - len(sample)]
                     self._staying.add(key[ROW_PREFIX_BYTES:])
         used = self._store.used_share * self._store.limit_bytes
-        # The rows' lengths are too high if the store compresses them. So take what the store has
-        # used, less the other rows. That is capped by the staying rows' length, because ``used``
-        # may count garbage too, and cannot be less than their compressed size.
+        # The lengths of the rows overstate their size if the store compresses them. So estimate the
+        # staying bytes as the store's used bytes, less the other rows. Keep that estimate between
+        # two limits: at least the compressed size of the staying rows, and at most their full
+        # length, because ``used`` may include garbage.
         compressed = staying * len(zlib.compress(sample)) / max(1, len(sample))
         other_rows = read - staying
         seen_staying = min(staying, max(compressed, used - other_rows))
-        # A survey that has reached its size limit is extrapolated to the whole store. One that has
-        # run out of time is too small a sample, so only what it has seen counts.
+        # A survey that has reached its size limit is extrapolated to the whole store. A survey that
+        # has run out of time is too small a sample, so only the rows that it has seen count.
         self._staying_bytes = seen_staying if scanner.turns or is_late else used * staying / read
         self._removable_bytes = removable
 

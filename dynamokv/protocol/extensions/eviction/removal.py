@@ -8,27 +8,34 @@ The *victims* are values that have expired, or are *marked*: the application wro
 prefix that says "cache entry". The caller passes them to ``begin``, and calls ``poll`` until
 ``victims`` is empty.
 
-An ordinary key's removal builds on two rules of the store. A *touch* extends a version's expiry and
-keeps its dot, so two copies of one dot may differ. Their merge keeps the one that expires later,
-where 0 means never, and in a tie the tombstone. And a record of tombstones and expired values is
-dropped (*collected*) once the partition's horizon has passed all its times. The owners raise that
-horizon only while they hold the same records.
+The removal of an ordinary key builds on two rules of the store:
+
+1. Each version is named by a *dot*, its writer's id and time. A *touch* extends a version's expiry
+   and keeps its dot, so two copies with the same dot may differ. Their merge keeps the copy that
+   expires later, where an expiry of 0 means never. In a tie, it keeps the tombstone.
+2. A record that has only tombstones and expired values is dropped (*collected*) once all times in
+   it are below the partition's *horizon*. The horizon is a time on which the owners agree, and they
+   raise it only while they hold the same records.
 
 Rules:
     - A marked atomic key gets a delete with the condition that it still has the chosen version. An
-      unmarked one gets a delete whose condition never holds. That is enough, because any request
-      makes the key's coordinator erase a value that has expired by its clock. A value that was
-      touched meanwhile has not expired, and stays.
-    - An ordinary value becomes a tombstone *with its own dot*. A new dot would hide a concurrent
-      write, as a delete does. No version at all would uncover an older sibling.
-    - The tombstone of a marked value never expires, so it wins every merge with that value. That of
-      an unmarked one expires 1 ms after the value: it beats the value, but loses against a touch.
-    - The record's context gets a new time of this member. So it is collected only below a later
-      horizon, for which all owners must have it.
-    - That time must not postpone the collection of a value that expires. An owner that has
-      collected the value refuses the tombstone, whose dot is below its horizon. If the others kept
-      the tombstone for a later horizon, the records would differ, and that horizon never come.
-    - Nobody reads the answers to the requests. ``poll`` finds their results in the own store.
+      unmarked atomic key gets a delete whose condition never holds. That is enough, because any
+      request makes the key's coordinator erase a value that has expired by the coordinator's clock.
+      A value that was touched meanwhile has not expired, and stays.
+    - An ordinary value becomes a tombstone *with the value's own dot*. A tombstone with a new dot
+      would hide a concurrent write, as a delete does. Dropping the version without any tombstone
+      would uncover an older sibling.
+    - The tombstone of a marked value never expires, so it wins every merge with that value. The
+      tombstone of an unmarked value expires 1 ms after the value. So it wins against the value, but
+      loses if the value was touched meanwhile.
+    - This member adds a new time of its own to the record's context (its version vector). So the
+      tombstone is collected only after the horizon has risen again, which requires that all owners
+      have the tombstone.
+    - If the value expires, that new time must not make the record collectable later than it was. An
+      owner that has already collected the value refuses the tombstone, whose dot is below its
+      horizon. If the other owners kept the tombstone until a later horizon, the owners' records
+      would differ, so the horizon would never rise again.
+    - Nobody reads the answers to the requests. ``poll`` finds their results in this member's store.
 """
 
 from __future__ import annotations
@@ -58,7 +65,7 @@ from dynamokv.wire.messages import PutRequest, atomic
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
 
 VICTIMS_MAX: Final = 64
-"""Values of one removal. They keep an owner busy for a few milliseconds."""
+"""The most values in one removal. Removing them keeps an owner busy for a few milliseconds."""
 
 BUDGET_MS: Final = 1000
 
@@ -69,8 +76,9 @@ POLL_SECONDS: Final = 0.002
 def conditional_delete(state: NodeState, name: bytes, *, expected: int) -> AtomicRequest:
     """The request that deletes an atomic key if it has the version ``expected``.
 
-    The version 0 asks for a key without value. Such a key has nothing to delete, so the request
-    only starts a Paxos round, which removes a value that has expired or was cleared.
+    With ``expected=0``, the delete applies only if the key has no value, so it never deletes
+    anything itself. It only starts a Paxos round, which removes a value that has expired or was
+    cleared.
     """
     return AtomicRequest(
         id=0,
@@ -99,14 +107,14 @@ def batch_of(requests: list[AtomicRequest]) -> AtomicBatch:
 
 
 class Remover:
-    """Removes some values at a time.
+    """Removes one list of victims at a time.
 
     Args:
         coordinate: begins a request of this process.
-        may_write: whether this member may make new versions now.
+        may_write: whether this member may coordinate writes now.
 
     Attributes:
-        victims: of the removal in progress.
+        victims: the values of the removal in progress; empty if there is no such removal.
         changed: how many victims of the last removal are gone, or were written meanwhile.
     """
 
@@ -179,7 +187,8 @@ class Remover:
         return self._state.reader.working_set.has([it.key for it in self.victims])
 
     def _groups(self, victims: list[Candidate]) -> list[list[Candidate]]:
-        """By their owners. A batch of atomic keys also needs one coordinator."""
+        """Group the victims by their owners, and atomic keys also by their coordinator, so that
+        each group can be sent as one batch."""
         groups = dict[object, list[Candidate]]()
         for victim in victims:
             name = victim.name
@@ -191,7 +200,8 @@ class Remover:
     def _origin(self, now: float) -> Origin:
         """The origin of one more request, with a ticket that no caller waits for."""
         self._deadline = now + BUDGET_MS / 1000
-        # The core's own tickets lie below this negative number, so they equal no caller's.
+        # ``BACKGROUND_TICKETS`` is negative. Tickets below it belong to the member's own requests,
+        # so they never equal a caller's ticket.
         self._tickets.append(BACKGROUND_TICKETS - self._state.new_id())
         return Origin(LOCAL, self._tickets[-1])
 
@@ -204,7 +214,7 @@ class Remover:
         """Turn the values of ordinary keys with the same owners into tombstones."""
         state = self._state
         names = [it.name for it in victims]
-        # A member whose disk refuses writes, or whose copy is in doubt, makes no versions.
+        # A member must not coordinate while its disk refuses writes, or if it may have lost writes.
         if state.health.why_not(eligibility.COORDINATE, [partition_of(it.key) for it in victims]):
             return []
         owners = state.ring.locate(names[0])[1]
@@ -235,17 +245,17 @@ class FreeOp(PutOp):
 
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
         """The hook by which ``PutOp`` gets the records that it stores and sends to the other
-        owners. A victim is left out if it has changed since it was chosen, or if only its head can
-        be read."""
+        owners. A victim is left out if it has changed since it was chosen, or if its full record
+        cannot be read."""
         freed = []
         made = []
         for victim in self.victims:
             if is_unchanged(state.store, victim) and (held := state.store.peek(victim.key)):
                 versions, context = records.decode(held)
                 tombstones = tuple([_tombstone(it, is_marked=victim.is_marked) for it in versions])
-                # A new time of this member. ``ends`` is the lowest horizon at which the old record
-                # can be collected (``None``: never), and a horizon has to be above a record's
-                # times.
+                # Add a new time of this member to the context. ``ends`` is the lowest horizon at
+                # which the old record can be collected, or ``None`` for never. The new time has to
+                # stay below ``ends``, or it would postpone that collection.
                 time = state.dots.mint(context)
                 if (ends := collectable_at(held)) is not None:
                     time = min(time, ends - 1)
@@ -268,8 +278,8 @@ def _tombstone(version: Version, *, is_marked: bool) -> Version:
 
 
 def _has_no_value(store: ReplicaStore, victim: Candidate) -> bool:
-    """Whether the removal has left its tombstone, for the counters. A row that is absent or
-    unreadable does not count, because it shows no such result."""
+    """Whether the victim's row now holds a tombstone. This serves only the statistics. A row that
+    is absent or unreadable does not count, because it does not show that the removal has worked."""
     record = store.peek(victim.key)
     if not record:
         return False

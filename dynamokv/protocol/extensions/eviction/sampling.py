@@ -1,27 +1,31 @@
 """Sampling: a scan collects candidates, and the ``policy`` says which of them may be evicted.
 
 An exact ranking would need an index of all keys, whose memory grows with the store. A sample needs
-none: the hash scatters the keys, so any run of rows is a random sample. A small store is one
-sample, and its order is exact.
+no index: rows are ordered by a hash of their keys, so any run of rows is a random sample. A small
+store fits into one sample, so its ranking is exact.
 
 A *candidate* is a value that has expired, or is *marked*: the application has written it as a cache
 entry. A value is *small* if it takes less room than its tombstone will.
 
 The evictor calls ``Sample.step`` until the sample is complete, then ``select``, and then takes its
-``victims``. These are the expired values, and then about a quarter of the marked ones, the least
-read first. Often read (*busy*) values are left out as far as they fit into the room.
+``victims``. These are the expired values, and then about a quarter of the marked values, the least
+read first. Values that are often read (*busy*) are left out, as far as they fit into the store.
 
 A value is *cleared* if the application has emptied its cache, and the background sweep has yet to
-delete it. It is given the expiry ``CLEARED_MS``, which is long ago by any clock. A large entry is
-stored as a *head* that lists its *parts*, each under a key of its own. Only the head shows that it
-is cleared, so ``select`` gives that expiry to the parts that such heads have listed.
+delete the value. The sample gives such a value the expiry ``CLEARED_MS``, which is long ago by any
+clock. A large entry is stored as a *head* that lists its *parts*, each under a key of its own. Only
+the head shows that the entry is cleared, so ``select`` gives the same expiry to the parts that
+cleared heads list.
 
 Rules:
     - A sample is read in steps of a few milliseconds, between which requests are served.
-    - A candidate is judged again when its turn comes. One that was written or read since is spared.
-    - A sample is not used for long, because values expire that it does not know.
-    - Cleared values count as expired. A sample that has some offers no live value as a victim,
-      because the next sample will find more cleared ones. A clear outdates the samples before it.
+    - A candidate is judged again just before its eviction, and is spared if it was written or read
+      since the scan.
+    - A sample is not used for long, because values outside it expire meanwhile, and should go
+      first.
+    - Cleared values count as expired. A sample that has cleared values offers no live value as a
+      victim, because the next sample will find more cleared values. When a cache is cleared, the
+      samples taken before are no longer used.
 """
 
 from __future__ import annotations
@@ -48,26 +52,29 @@ STEP_ROWS: Final = 512
 
 SAMPLE_CANDIDATES: Final = 4096
 SAMPLE_BYTES: Final = 64 * MiB
-"""A sample is complete with this many candidates, or with a few after this many bytes."""
+"""A sample is complete once it has ``SAMPLE_CANDIDATES`` candidates. After it has read
+``SAMPLE_BYTES``, ``FEW_CANDIDATES`` are enough."""
 
 FEW_CANDIDATES: Final = 16
 
 CROWDED_SHARE: Final = 1 / 8
-"""A store is crowded if rows that only wait for their collection take this share of it."""
+"""A store is *crowded* if dead rows, such as tombstones that wait for garbage collection, take more
+than this share of it."""
 
 FRESH_SECONDS: Final = 1.0
 FRESH_SCANS: Final = 20
 """A sample is used for 1 second, or for 20 times as long as its scan took if that is longer."""
 
 SKEW_MS: Final = 1000
-"""An unmarked value counts as expired this much later, for a member whose clock is behind."""
+"""An unmarked value counts as expired only this long after its expiry, because a member whose clock
+is behind may still show it."""
 
 
 class RowScanner:
     """Reads the rows of the partitions that a member owns, page by page, around and around.
 
     Attributes:
-        turns: how often it has come to the end.
+        turns: how often the scanner has passed the last partition, and begun again at the first.
     """
 
     def __init__(self, ring: RingMap, reader: Reader, budget: ReadBudget) -> None:
@@ -76,17 +83,18 @@ class RowScanner:
         self._reader = reader
         self._budget = budget
         self._cursor = partition_range(0)[0]
-        # How many partitions one scan covers. Opening a scan is costly, so this grows while the
-        # partitions are small. It shrinks otherwise, because some engines copy the whole range.
+        # How many partitions one scan covers. Opening a scan is costly, so this number grows while
+        # the partitions are small. It shrinks otherwise, because some storage engines copy the
+        # whole range of a scan.
         self._span = 1
 
     @property
     def position(self) -> tuple[int, bytes]:
-        """Grows with each page."""
+        """Where the scanner stands. A later position compares as greater."""
         return self.turns, self._cursor
 
     def page(self) -> list[tuple[bytes, bytes]]:
-        """The next rows. It may be empty."""
+        """The next rows. The list may be empty."""
         first = partition_of(self._cursor)
         count = len(self._ring.owners) or 1
         last = min(first + self._span, count) - 1
@@ -98,12 +106,13 @@ class RowScanner:
         except StorageError:
             # Reads and repair deal with the damage.
             self._span = 1
-            # One partition alone is skipped. Of several, the next call tries only the first.
+            # If the scan covered a single partition, skip that partition. If it covered several,
+            # the next call tries only the first of them.
             if first == last:
                 self._move_past(last)
             return []
-        # The read budget cuts a scan into pages. ``is_last``: this one ends the scanned range.
-        # Otherwise ``following`` is the key at which the next begins.
+        # The read budget cuts a scan into pages. ``is_last`` says that this page ends the scanned
+        # range. Otherwise ``following`` is the key at which the next page begins.
         if page.is_last:
             self._span = min(2 * self._span, count)
             self._move_past(last)
@@ -120,7 +129,7 @@ class RowScanner:
 
 
 class Sample:
-    """The candidates of one run of rows. All are rated as of the time at which it began.
+    """The candidates of one run of rows. All are rated as of the time when the sample began.
 
     Attributes:
         is_complete: ``step`` has read enough.
@@ -142,7 +151,7 @@ class Sample:
         self._clears = ring.clears  # the caches that are being cleared
         turns, self._first_key = scanner.position
         self._end = turns + 1, self._first_key  # the scanner's position one turn later
-        # The bytes of all rows read, of those that only await collection, and of those that stay.
+        # The bytes of all rows read, of the dead rows, and of the rows that cannot be evicted.
         self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
         self._found: dict[bytes, Candidate] = {}  # the candidates not taken yet, by row
         self._cleared_parts: set[bytes] = set()
@@ -154,7 +163,8 @@ class Sample:
     def step(self, now: float) -> None:
         """Read the next page."""
         for key, record in self._scanner.page():
-            # The last page of a turn overlaps the first.
+            # When the scanner has gone once around the store, its last page may repeat rows of the
+            # sample's first page. Skip those rows.
             if self._scanner.position <= self._end or key < self._first_key:
                 self._add(key, record)
         enough = FEW_CANDIDATES if self._read_bytes >= SAMPLE_BYTES else SAMPLE_CANDIDATES
@@ -184,14 +194,15 @@ class Sample:
             self._unmarked_bytes += size_bytes
 
     def _add_cleared(self, value: Candidate, record: bytes) -> None:
-        """Make a cleared value a candidate. Of a large entry's head, only note the parts. The head
-        is left to the clear's background sweep, which needs it to find all of those parts."""
+        """Make a cleared value a candidate. If it is the head of a large entry, only note its
+        parts. The head is left to the clear's background sweep, which needs it to find all the
+        parts."""
         if parts := parts_of(record):
             self._cleared_parts.update(parts)
         else:
-            # It counts as expired long ago, and as unmarked. The delete of an unmarked value has a
-            # condition that never holds, so the key's coordinator removes the value only if it
-            # finds it cleared or expired itself.
+            # The value counts as expired long ago, and as unmarked. The delete of an unmarked value
+            # has a condition that never holds, so the key's coordinator removes the value only if
+            # the coordinator too finds it cleared or expired.
             self._found[value.key] = value._replace(expires_ms=CLEARED_MS, is_marked=False)
 
     def _rate(self, value: Candidate, size_bytes: int) -> policy.Rated:
@@ -205,7 +216,7 @@ class Sample:
         """Line up the victims, and return whether there are any.
 
         Args:
-            room: what the store may hold, as a multiple of what it does.
+            room: the store's target size, divided by its present size.
             with_small: small values may go too.
         """
         room_bytes = self._read_bytes * room - self._unmarked_bytes
@@ -228,11 +239,12 @@ class Sample:
         return bool(self._expiring) and self._expiring[-1].has_expired(self._clock.wall_ms())
 
     def has_risen(self, candidate: Candidate) -> bool:
-        """Whether reads that the sample did not know take a marked value out of the victims."""
+        """Whether a marked value is no longer a victim, because of reads that have become known
+        since the sample rated it."""
         before = self.marked[candidate.key]
         rated = self._rate(candidate, before.size_bytes)
-        # ``due_ms`` is when a busy value's next read is expected. A later one means that further
-        # reads have made or kept it busy, and so protected.
+        # ``due_ms`` is when a busy value's next read is expected. If that time is later now,
+        # further reads have made or kept the value busy, and so it is protected.
         return rated.priority > self._cutoff or rated.due_ms > before.due_ms
 
     def victims(self, *, spares: bool) -> Iterator[Candidate]:

@@ -1,9 +1,10 @@
-"""Shedding: a hand-over that would not end in time evicts the cache entries that it has to copy.
+"""Shedding: a leaving member evicts cache entries if it could not hand them over in time.
 
-A member that leaves has a *grace period* until it is stopped, in which it hands its partitions
-over. Only *orphans* need its data: partitions of which no owner stays. Without their large cache
-entries, what is left to copy is versions, tombstones, and values that cannot be evicted. These are
-ordinary evictions, so no older value returns.
+A member that leaves has a *grace period* until it is stopped, in which it hands its partitions over
+to new owners. Its data is needed only for *orphans*: partitions of which no owner stays. Once the
+large cache entries of an orphan are evicted, little is left to copy: small entries, tombstones, and
+values that cannot be evicted. Shedding uses ordinary evictions, which leave tombstones, so no older
+value returns.
 
 ``begin_if_needed`` is called once a second, and the base class then calls ``step``. Each step scans
 a page for *marked* values (cache entries), or polls the ``Remover`` that deletes them at all
@@ -12,8 +13,8 @@ owners.
 Rules:
     - Only as many orphans are shed as would be late at the pace so far. Shedding begins with the
       highest partition, because the new owners begin to copy at the lowest.
-    - Of the owners that are up, the first one sheds for all.
-    - A small entry stays, because its eviction would take longer than its copy.
+    - Of an orphan's owners that are up, the first one evicts the entries at all owners.
+    - A small entry stays, because evicting it would take longer than copying it.
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ from dynamokv.ring.record import MemberState, MovePhase
 
 START_SHARE: Final = 1 / 4
 FINISH_SHARE: Final = 2 / 3
-"""The pace of copying is known after a quarter of the grace period. All partitions should be copied
-after two thirds."""
+"""Shedding begins only after a quarter of the grace period, when the pace of copying is known. It
+aims to have all partitions copied after two thirds of the grace period."""
 
 ENTRY_BYTES_MIN: Final = 2 * KiB
 
@@ -46,7 +47,8 @@ class Shedding(BackgroundTask):
     """The shedding of one member.
 
     Args:
-        leaving_since: when its hand-over began; None without one.
+        leaving_since: returns when this member began its hand-over, or ``None`` if it is not
+            leaving.
     """
 
     name = "shedding"
@@ -58,8 +60,8 @@ class Shedding(BackgroundTask):
         super().__init__(state)
         self._remover = remover
         self._leaving_since = leaving_since
-        # The orphans that have waited to be copied at some time, and those whose shedding has
-        # begun.
+        # ``_seen`` has the orphans that have waited to be copied at some time. ``_shed`` has the
+        # orphans whose shedding has begun.
         self._seen: set[int] = set()
         self._shed: set[int] = set()
         self._cursor = b""  # the next row to scan; empty between two partitions
@@ -93,7 +95,8 @@ class Shedding(BackgroundTask):
         self._seen |= waiting
         copied = len(self._seen - self._shed - waiting)
         elapsed = now - began
-        # More are waiting than the pace so far, ``copied / elapsed``, gets done in the time left.
+        # Whether more orphans wait than can be copied in the time left, at the pace so far
+        # (``copied / elapsed``).
         is_late = len(waiting) * elapsed > copied * (FINISH_SHARE * grace - elapsed)
         return max(waiting, default=None) if is_late and elapsed >= START_SHARE * grace else None
 
@@ -123,7 +126,8 @@ class Shedding(BackgroundTask):
             return []  # the page is being fetched from the disk
         large = (candidate_of(key, row) for key, row in page.rows if len(row) >= ENTRY_BYTES_MIN)
         marked = (it for it in large if it is not None and it.is_marked)
-        # If the page has more than one removal takes, the next page begins at the first one left.
+        # If the page has more than ``VICTIMS_MAX`` such entries, the next page begins at the first
+        # entry that is left over.
         victims = [*islice(marked, VICTIMS_MAX)]
         spared = next(marked, None)
         self._cursor = page.following if spared is None else spared.key

@@ -1,21 +1,23 @@
 """When and how often keys were read: a set-associative table, indexed by the hash of a key's name.
 
 Eviction has to know which values are in use. Storing that with each value would turn each read into
-a write, and a dict would grow with the number of keys. This table has a fixed size. It also knows
-keys without a value, so a popular one is recognized as soon as it is written again.
+a write, and a dict would grow with the number of keys. This table has a fixed size. It also counts
+reads of keys that have no value, so a popular key is recognized as soon as it is written again.
 
-Cache eviction ranks values by it. The member calls ``note`` for each read, and ``history`` for each
-value that it ranks. Owners exchange their histories by ``report`` and ``learn``.
+Cache eviction ranks values by this table. The member calls ``note`` for each read, and ``history``
+for each value that it ranks. Owners exchange their histories by ``report`` and ``learn``.
 
 As in a CPU's cache, the hash selects a *set* of ``WAYS`` slots, and its top bits are the *tag* that
 identifies the key there. A *stamp* is the low 32 bits of the wall clock's milliseconds.
 
 Rules:
     - Reads in quick succession count once. They are the steps of one request.
-    - A new key replaces the least read one of its set, so a scan does not erase the busy ones.
-    - Hits in the read table do not reach the core. That table counts them, until ``history`` takes
-      them from it.
-    - Owners see many of the same reads, so their histories are not added: the busier one counts.
+    - A new key replaces the least read key of its set, so a scan does not erase the busy keys.
+    - The *read table* is another table: a cache of values, which threads and processes read
+      directly, without a call of ``note``. The read table counts these hits itself, and ``history``
+      takes the counts from it.
+    - Owners see many of the same reads, so their histories are not added up. The history with more
+      reads counts.
 """
 
 from __future__ import annotations
@@ -34,12 +36,14 @@ READS_MAX: Final = 8
 """A history covers about this many reads, so that it follows a change of their rate."""
 
 BURST_MS: Final = 20
-"""A read counts if the last one that did is this old."""
+"""A read is counted only if at least this many milliseconds have passed since the last counted read
+of the key."""
 
 WAYS: Final = 4
 
 _SLOT: Final = Struct("=3sBII")
-"""Tag, reads, milliseconds from the first to the last of them, stamp of the last."""
+"""A slot has the key's tag, the number of reads, the milliseconds from the first to the last read,
+and the stamp of the last read."""
 
 _SET_BYTES: Final = WAYS * _SLOT.size
 
@@ -63,12 +67,13 @@ class UseTimes:
         self._table = table
         self._sets = slots // WAYS
         self._slots = bytearray(self._sets * _SET_BYTES)
-        # Have the read table begin to count its hits, in this many slots.
+        # Have the read table begin to count its hits. Its counters have no tags, so keys with the
+        # same hash share a counter. It gets more slots to make that rare.
         if table is not None:
-            table.note_uses(WAYS * slots)  # Keys share its untagged slots, so it needs more.
+            table.note_uses(WAYS * slots)
 
     def note(self, names: Iterable[bytes]) -> None:
-        """These keys are being read. Any thread may call."""
+        """Count a read of each of these keys. Any thread may call this."""
         wall_ms = self._clock.wall_ms()
         for name in names:
             tag, at, (reads, first_ms, last_ms) = self._find(name, wall_ms)
@@ -76,16 +81,18 @@ class UseTimes:
                 self._store(tag, at, reads + 1, first_ms or wall_ms, wall_ms)
 
     def history(self, name: bytes) -> History:
-        """The reads of a key. This first moves its hits from the read table into this one."""
+        """The reads of a key. This first adds the key's hits in the read table to its history."""
         wall_ms = self._clock.wall_ms()
         tag, at, known = self._find(name, wall_ms)
         if self._table is not None and (stamp := self._table.last_use(name)):
             reads, first_ms, last_ms = known
-            # In that table's stamp, the bits ``COUNT_MASK`` count the hits since it was last asked.
+            # In the read table's stamp, the bits of ``COUNT_MASK`` count the hits since the last
+            # call of ``last_use``.
             read_ms = wall_ms - age_of(stamp & ~COUNT_MASK, wall_ms)
-            # Keys share that table's slots, and asking for one resets the count of all. So a stamp
-            # after the last known read is at least one read, even if its count is 0. A read within
-            # ``BURST_MS`` of the last known one is not counted again.
+            # Keys share the read table's slots, and ``last_use`` for one key resets the count for
+            # all keys of its slot. So a stamp that is later than the last known read means at least
+            # one read, even if its count is 0. A read within ``BURST_MS`` of the last known read is
+            # not counted again.
             at_least = int(read_ms > last_ms)
             counted_already = int(abs(read_ms - last_ms) < BURST_MS)
             more = max(stamp & COUNT_MASK, at_least) - counted_already
@@ -112,15 +119,17 @@ class UseTimes:
             read_ms = wall_ms - age_ms
             is_new = read_ms - last_ms >= BURST_MS
             if is_new or reads > known:
-                # Of the own history and the reported one, as (reads, time of the first), keep that
-                # with more reads. The own one gains a read if the reported last read is new.
+                # Keep this member's history or the reported history, whichever has more reads. Each
+                # is a pair: the number of reads, and the time of the first read. This member's
+                # history gains one read if the reported last read is new to it.
                 own = known + int(is_new), first_ms
                 reported = max(1, reads), read_ms - span_ms
                 self._store(tag, at, *max(own, reported), max(last_ms, read_ms))
 
     def _find(self, name: bytes, wall_ms: int) -> tuple[bytes, int, tuple[int, int, int]]:
         """A key's tag, the offset of its slot, and its history. If the key has no slot, the offset
-        is negative: ``~start``, where ``start`` is that of the set in which it would get one."""
+        is negative: ``~start``, where ``start`` is the offset of the set in which it would get a
+        slot."""
         hash = xxh3_64_intdigest(name)
         tag = (hash >> 40).to_bytes(3)
         start = hash % self._sets * _SET_BYTES
@@ -141,8 +150,9 @@ class UseTimes:
         _SLOT.pack_into(self._slots, at, tag, reads, span_ms, last_ms & STAMP_MASK)
 
     def _least_read(self, start: int, wall_ms: int) -> int:
-        """The offset of the slot to give away. The count is squared, so a key with 8 reads outlasts
-        one that a scan has read once, until it has been idle 64 times as long."""
+        """The offset of the slot to reuse, in the set that begins at ``start``. The count of reads
+        is squared. So a key with 8 reads is kept in preference to a key that a scan has read once,
+        until it has been idle 64 times as long as that key."""
         slots = _SLOT.iter_unpack(self._slots[start : start + _SET_BYTES])
         rates = [reads * reads / (age_of(stamp, wall_ms) + 1) for _, reads, _, stamp in slots]
         return start + rates.index(min(rates)) * _SLOT.size

@@ -22,7 +22,7 @@ Three things differ from the paper:
 
 The files, in the order in which to read them::
 
-    acceptor, proposer        the promised ballots and the own ones; nothing else changes them
+    acceptor, proposer        keep the ballots that this member has promised, and those it uses
     acceptor_requests         how an owner answers Prepare and Accept
     round                     the two phases at the proposer
     operation, batch, reads   the round of one request, of several, and of reads at any owner

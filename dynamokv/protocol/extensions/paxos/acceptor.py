@@ -28,8 +28,9 @@ class Acceptor:
     """The promises of one member.
 
     Attributes:
-        durable: by partition, the highest promised ballot that is on the disk.
-        refused_counter: after a possible loss, all ballots up to this counter are refused; else 0.
+        durable: for each partition, the highest promised ballot that is on the disk.
+        refused_counter: after a possible loss of data, all ballots up to this counter are refused.
+            It is 0 if no loss is suspected.
     """
 
     def __init__(self, reader: Reader, ring: RingMap) -> None:
@@ -41,7 +42,7 @@ class Acceptor:
 
     def load(self, unused_counter: int, *, is_intact: bool) -> None:
         """At startup, read the stored promises. ``is_intact`` says that the store has lost nothing.
-        If it may have, this calls ``on_data_loss(unused_counter)``."""
+        If the store may have lost data, this calls ``on_data_loss(unused_counter)``."""
         rows = self._reader.scan(BALLOTS, END_OF_BALLOTS)
         try:
             for key, ballot in rows:
@@ -66,8 +67,8 @@ class Acceptor:
         return max(promised, highest_ballot(version, self.refused_counter))
 
     def promise(self, partition: int, ballot: bytes) -> list[Row]:
-        """Refuse lower ballots from now on. Returns the row that has to be durable before a
-        proposer is told so; none if it is durable already."""
+        """Refuse lower ballots from now on. Returns the row that has to be durable before the
+        proposer gets the promise. The list is empty if the promise is durable already."""
         self._promised[partition] = max(ballot, self._promised.get(partition, b""))
         return [] if self.durable.get(partition) == ballot else [(ballot_row(partition), ballot)]
 
@@ -85,6 +86,7 @@ class Acceptor:
         return []
 
     def rows(self) -> list[Row]:
-        """The promise of each partition, as rows for the caller to store. They reflect
-        ``refused_counter``, so those ballots stay refused after a clean restart."""
+        """The promise of each partition, as rows for the caller to store. The rows include the
+        effect of ``refused_counter``, so the ballots that it refuses stay refused after a clean
+        restart."""
         return [(ballot_row(it), self.promised(it) or None) for it in range(len(self._ring.owners))]

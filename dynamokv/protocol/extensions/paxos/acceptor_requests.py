@@ -4,9 +4,10 @@
 ordinary record, which names the ballot that wrote it. The store has two views of a record:
 ``newest`` includes writes on their way to the disk, and ``visible`` only those that are durable.
 
-An accepted record is merged with the stored one by their version vectors. If neither descends from
-the other, both stay as siblings, and every reader (``latest``) takes the one of the highest ballot.
-So an Accept need not raise the promise: a later Accept of a lower ballot cannot displace its value.
+An accepted record is merged with the stored record by their version vectors. If neither descends
+from the other, both stay as siblings, and every reader (``latest``) takes the sibling with the
+highest ballot. So an Accept need not raise the promise: a later Accept with a lower ballot cannot
+displace the value.
 
 The functions return effects: a ``Send``, or a ``Write`` with the events for its success and its
 failure. ``PrepareAll`` and ``AcceptAll`` are for batches, and succeed or fail as a whole.
@@ -57,9 +58,9 @@ def awaits_repair(
     from C, then A and C are a majority that hides the chosen value.
     """
     unfit = state.health.why_not(use, map(partition_of, (key,)))
-    # A partition without a Merkle tree may just have been repaired, so it is not reported again.
+    # ``on_failed_read`` reports the damage, so that the other owners repair the partition. A
+    # partition without a Merkle tree may just have been repaired, so it is not reported again.
     # Rebuilding its tree reads all its records, and finds any damage that remains.
-    # That report is ``on_failed_read``, which has the other owners repair the partition.
     if unfit is eligibility.DAMAGED and partition_of(key) in state.trees.by_partition:
         state.health.on_failed_read([partition_of(key)])
     return unfit is not None
@@ -124,8 +125,9 @@ def agrees(state: ExtendedState, message: PrepareAll) -> bool:
     acceptor = state.acceptor
     for ballot, key, digest in zip(message.ballots, message.keys, message.digests, strict=True):
         partition = partition_of(key)
-        # The ballot must be the promise on the disk (``durable``), so that it survives a crash. It
-        # must also be the one in memory, which is higher while a rival's promise is being written.
+        # The ballot must equal the promise on the disk (``durable``), so that it survives a crash.
+        # It must also equal the promise in memory, which is higher while the promise to a rival
+        # proposer is being written.
         if not ballot == acceptor.durable.get(partition) == acceptor.promised(partition):
             return False
         try:
@@ -154,8 +156,9 @@ def serve_accept(
     # Only ``_store`` enforces the memory limit, and starts the expiry timer of a lock.
     if state.health.memory_full or is_lock_row(keys[0]):
         return _store(timers, state, peer, message)
-    # A record that directly follows the stored one needs no merge, and is written as it is.
-    # ``direct_times`` returns 0 for any other. ``CALL``: the write is no repair.
+    # A record that directly follows the stored record needs no merge, and is written as it is.
+    # ``direct_times`` returns 0 for any other record. ``CALL`` says that the write serves a caller,
+    # and is not a repair.
     if not all(direct_times(state, keys, proposed, CALL)):
         return _store(timers, state, peer, message)
     # The write may be this member's own request, for which another owner is the proposer.

@@ -9,16 +9,18 @@ A batch handles only the case without conflict. Its Prepare wins no new promise:
 that it has promised these ballots already and holds the proposer's records, or refuses them all.
 The Prepare is skipped if all calls write keys whose latest values this member is known to have.
 
-After any failure, the sender retries the calls, alone or in smaller batches. The outcome ``ALONE``
-asks for a single request. A call's token, stored with its key, keeps it from being applied twice.
+After any failure, the sender retries the calls, alone or in smaller batches. If a single call has
+the outcome ``ALONE``, the sender repeats that call as a request of its own. Each call has a unique
+id, its *token*, which is stored with the key, and keeps the call from being applied twice.
 
 A key's stored *record* holds its *register*: the value, the ballot that wrote it, and the recent
-tokens. A batch whose records outgrow the memory for large records is split. One that only reads is
-answered up to ``ANSWER_BYTES_MAX``, and its sender asks for the rest.
+tokens. If the records of a batch exceed the memory that is allowed for large records, the sender
+has to split the batch. A batch that only reads is answered up to ``ANSWER_BYTES_MAX``, and its
+sender asks for the rest.
 
-This class says what is sent in each phase. Its base class sends that, and counts the answers. It
-calls ``_on_promised`` or ``_on_accepted`` once a majority that includes this member has agreed, and
-``_fail`` once there can be none.
+``AtomicBatchOp`` says what is sent in each phase. Its base class sends these messages, and counts
+the answers. The base class calls ``_on_promised`` or ``_on_accepted`` once a majority that includes
+this member has agreed, and ``_fail`` once no such majority is possible.
 """
 
 from __future__ import annotations
@@ -50,13 +52,17 @@ class AtomicBatchOp(PaxosRound):
 
     Attributes:
         keys, calls, outcomes: parallel lists, with one entry for each call. A key may repeat.
-        ballots: by key, this member's ballot for its partition.
-        records, registers: by key, what this member had stored at the start, and the same decoded.
+        ballots: by key, this member's ballot for the key's partition.
+        records, registers: by key, the record that this member had stored at the start, and that
+            record's decoded register.
         changed: by key, the records that are proposed.
-        quorum: the answers in the current phase. This and the following are inherited.
-        proposed: an Accept was sent, so the calls may take effect even if the batch fails.
+        quorum: the answers in the current phase. This attribute and the following ones are
+            inherited.
+        proposed: whether an Accept was sent, so that the calls may take effect even if the batch
+            fails.
         stored_bytes: the size of ``records``.
-        _updater: makes this member's proposals, and keeps what they need between requests.
+        _updater: makes this member's proposals, and keeps the state that they need between
+            requests.
     """
 
     keys: list[bytes]
@@ -71,18 +77,19 @@ class AtomicBatchOp(PaxosRound):
         self.changed: dict[bytes, bytes] = {}
 
     def _restore(self, keys: list[bytes], sent: Any, own: Any) -> None:
-        """Continue writes whose ``AcceptAll`` the fast path has sent. ``own``: their outcomes. The
-        base class calls this in place of ``start``."""
+        """Take over a batch for which the fast path has already sent the ``AcceptAll`` (``sent``).
+        ``own`` has the outcomes of its calls. The base class calls this in place of ``start``."""
         self.keys = keys
         self.changed = dict(zip(sent.keys, sent.records, strict=True))
         self.outcomes = [atomic.encode_outcome(*outcome) for outcome in own]
 
     def start(self, state: ExtendedState) -> list[Effect]:
-        if self.epoch:  # 0 at first; so it is started a second time, under a new topology
+        # ``epoch`` is 0 at the first call. Otherwise this is a restart under a new topology.
+        if self.epoch:
             return self._fail("the owners of the keys changed during the request")
         self.keys, owners = state.ring.locate_all(self.request.names)
-        # ``owners`` is ``None`` if they differ between the keys. ``why_not_here`` returns a reason
-        # if this member's copy may lack data.
+        # ``owners`` is ``None`` if the keys have different owners. ``why_not_here`` returns a
+        # reason if this member's copy may lack data.
         if owners is None or state.node_id not in owners or why_not_here(state, self.keys):
             return self._fail("the keys have other owners now")
         self.epoch = state.ring.epoch
@@ -118,7 +125,8 @@ class AtomicBatchOp(PaxosRound):
         return self._decide(state, has_promises=False) if may_skip else self._prepare(state)
 
     def _cut_before(self, state: ExtendedState, key: bytes) -> bool:
-        """Leave out the reads from this key on, if those before it fill an answer."""
+        """Drop the reads from this key on, if the records before it already fill an answer. Returns
+        whether they do."""
         room = min(limits.ANSWER_BYTES_MAX, state.load.large_records.bytes_max)
         if is_full := self.stored_bytes > room:
             self.keys = self.keys[: self.keys.index(key)]
@@ -132,8 +140,8 @@ class AtomicBatchOp(PaxosRound):
         ballots = [*self.ballots.values()]
         # ``_head`` is the request id, the ring's version and the time left.
         message = PrepareAll(*self._head(state), ballots, [*self.records], digests)
-        # ``agrees`` is the check that each owner makes. It fails unless a single request has won
-        # the ballots before.
+        # ``agrees`` is the check that each owner makes. It fails unless an earlier request, which
+        # was not a batch, has won the ballots.
         if not agrees(state, message):
             return self._fail("the coordinator has no Paxos ballot for these keys yet")
         self._enter(state, RoundStage.PREPARING, self.owners)
@@ -175,7 +183,7 @@ class AtomicBatchOp(PaxosRound):
             # A rival with a higher ballot has written the key.
             if register is not None and register.ballot > ballot:
                 return self._fail(_PREEMPTED)
-            # Three kinds of call are left to a single request: a read that has to hear from all
+            # Three kinds of call get the outcome ``ALONE``: a read that has to hear from all
             # owners, a write that may be a delayed duplicate, and a call that ends in an error.
             needs_all = call.action == READ and reads_from_all(state, key, register, ballot)
             if self._updater.late_attempts.is_suspect(key, register, call, ballot) or needs_all:
@@ -193,8 +201,9 @@ class AtomicBatchOp(PaxosRound):
                 return self._prepare(state)
             elif record and record != self.records[key]:
                 # The call has seen a newer record than the majority has confirmed. That record may
-                # not be chosen yet, so it is proposed before the caller learns of it. If it is
-                # gone, all owners have had its delete, whose tombstone was collected meanwhile.
+                # not be chosen yet, so it is proposed before the caller learns of it. If there is
+                # no record any more, nothing needs proposing: the key's tombstone was collected
+                # meanwhile, which happens only after all owners have stored the delete.
                 self.changed[key] = record
             self.outcomes.append(atomic.encode_outcome(*outcome))
         return self._accept(state) if self.changed else self._on_accepted(state)
