@@ -29,7 +29,7 @@ class IdentityRows:
     """The identity row of one node.
 
     Attributes:
-        is_written: a write of the row is on its way.
+        is_written: a write of the row has been started, and has not ended yet.
         is_durable: the row of this run is on the disk.
         has_failed_write: a write has failed since the row was last stored.
     """
@@ -42,13 +42,17 @@ class IdentityRows:
 
     @property
     def is_due(self) -> bool:
-        """Whether the disk has lately refused a write, or the doubt has changed."""
+        """Whether the row should be written again now.
+
+        That is so if the disk has lately refused a write, or if the set of partitions in doubt has
+        changed.
+        """
         due = not self.state.health.writable or self.state.node_id in self.state.peers.full
         # ``doubt.rows()`` is empty unless the partitions in doubt differ from the stored list.
         return not self.is_written and (due or bool(self.state.health.doubt.rows()))
 
     def write(self, *, clean: bool = False) -> e.Write:
-        """Write the identity row, and the doubt with it; ``clean`` marks a clean shutdown."""
+        """Write the identity row and the partitions in doubt; ``clean`` marks a clean shutdown."""
         state = self.state
         self.is_written = True
         # If the directory of a ring's only member is copied, the copies are told apart by when they
@@ -63,8 +67,12 @@ class IdentityRows:
         return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
 
     def raise_ceiling(self) -> e.Write:
-        """Write the identity row for the sake of its clock ceiling. That happens several times a
-        second under load, so it seldom forces a sync that the setting ``durability`` does not."""
+        """Write the identity row in order to raise its clock ceiling.
+
+        Under load, that happens several times a second. So a routine write is synced only as the
+        setting ``durability`` says. A sync is forced when the ceiling enters a new period of
+        ``CLOCK_CEILING_SYNC_MS``.
+        """
         state = self.state
         period = time_at(CLOCK_CEILING_SYNC_MS)
         is_same_period = state.dots.next_ceiling() // period == state.hybrid.ceiling // period

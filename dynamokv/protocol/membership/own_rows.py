@@ -1,8 +1,8 @@
-"""Repair of damage outside the partitions that a member holds, which no other owner can restore.
+"""Repair of a member's own bookkeeping rows, which no other member can restore.
 
 A store that finds a damaged block *quarantines* its range of keys, so that reads there fail.
 Anti-entropy repairs partitions. But a member's *own rows*, its bookkeeping, exist on no other
-member. They have a second copy in its memory. So ``tick`` writes them again, and then the
+member. The member's memory has the only second copy. So ``tick`` writes them again, and then the
 quarantine is lifted. If a row could not be read at the start, memory holds a safe substitute::
 
     row        what it says                             substitute
@@ -22,8 +22,8 @@ Rules:
       unreadable, and does not mistake a lost Paxos promise for one that was never made.
     - A row without a value is deleted explicitly, because the store may keep an older version.
     - Rows of partitions that have moved away are given up, once that topology is durable.
-    - Damage in a partition that this member holds is passed to anti-entropy, also if no read has
-      met it.
+    - Damage in a partition that this member holds is passed to anti-entropy, even if no read has
+      run into it.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class OwnRowRepair:
         self._retry_at = 0.0
 
     def tick(self, now: float) -> list[Effect]:
-        """Write the own rows again that the store has quarantined."""
+        """If the store has quarantined some of the member's own rows, write them again."""
         state = self.state
         topology = state.ring.topology
         quarantined = state.reader.quarantined()
@@ -93,12 +93,15 @@ class OwnRowRepair:
             return []
         self._retry_at = now + RETRY_SECONDS
         rows = [(key, value) for key, value in self._rows(topology) if _has(lost, key)]
-        # The identity is in the same batch, or in an earlier one.
+        # Write the identity row first, so that it is durable no later than the other rows.
         first = [self._write_identity()] if _has(lost, row_keys.IDENTITY_ROW) else []
         return [*first, Write(state.reader.stage(rows), OwnRowsStored(lost), synced=True)]
 
     def on_stored(self, event: OwnRowsStored) -> list[Effect]:
-        """The rows are durable: lift the quarantine. Without hints, all partitions are compared."""
+        """Lift the quarantine, now that the rows are durable.
+
+        If hints were lost, anti-entropy is told to compare all partitions.
+        """
         state = self.state
         text = "repaired a damaged part of this member's store, which held none of its keys"
         if _overlaps(event.lost, _HINTS):
@@ -108,9 +111,12 @@ class OwnRowRepair:
         return [LiftQuarantine(event.lost), Report("storage", "WARNING", text)]
 
     def _report_to_anti_entropy(self, held: list[int], quarantined: Sequence[Range]) -> None:
-        """Report damaged partitions as if a read had failed there, because a compaction or a scrub
-        finds damage without one. A partition without a Merkle tree is left to the tree builder,
-        because its quarantine may just be lifted."""
+        """Report damaged partitions as if a read had failed there.
+
+        That is needed because a compaction or a scrub can find damage that no read has met. A
+        partition without a Merkle tree is left to the tree builder, because the quarantine of that
+        partition may be about to be lifted.
+        """
         state = self.state
         for partition in state.trees.by_partition.keys() & held:
             if _overlaps(quarantined, row_keys.partition_range(partition)):
@@ -142,7 +148,7 @@ def _overlaps(ranges: Iterable[Range], other: Range) -> bool:
 
 
 def _without(ranges: Iterable[Range], holes: Sequence[Range]) -> list[Range]:
-    """What is left of ranges around these holes, which are in order and do not overlap."""
+    """The parts of ``ranges`` outside ``holes``. The holes must be sorted, and must not overlap."""
     left: list[Range] = []
     for first, end in ranges:
         start = first

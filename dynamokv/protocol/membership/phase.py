@@ -1,5 +1,5 @@
 """The phases of a member's run. ``Lifecycle`` moves through them, and the router and the health
-check read them. The first one depends on whether the store has a ring record.
+check read them. The first phase depends on whether the store has a ring record.
 
 ::
 
@@ -7,7 +7,7 @@ check read them. The first one depends on whether the store has a ring record.
                                   ^        ├─> SERVING ─┤
     a record ───> CHECKING ───────┴─> RETURNING         └──> OUT
 
-A member may learn in any phase with a record that it has left, or is out.
+``LEFT`` and ``OUT`` can also follow any other phase in which the member has a ring record.
 """
 
 from __future__ import annotations
@@ -18,22 +18,24 @@ from typing import Final
 
 class Phase(Enum):
     SEEKING = auto()
-    """It looks for a ring, or founds one."""
+    """The process looks for a ring, or founds one."""
     CHECKING = auto()
-    """It has restarted, and asks its seeds and peers whether another ring, or a copy of its
-    directory, has taken over."""
+    """The member has restarted, and checks that no other ring or copy of it has taken over."""
     JOINING = auto()
-    """The record has it as a member, and it gets its first partitions."""
+    """The member is in the ring record, and gets its first partitions."""
     RETURNING = auto()
-    """It owns partitions, and has the record corrected if its address, zone or weight is new."""
+    """The member has restarted, and waits for the ring to record a new address, zone or weight.
+
+    If none of these has changed, the member need not wait for the ring.
+    """
     SERVING = auto()
-    """It is ready. On the losing side of a split brain, it refuses requests all the same."""
+    """The member is ready, but refuses requests while on the losing side of a split brain."""
     LEFT = auto()
-    """It was told to leave, and the others have its data."""
+    """The member was told to leave, and the others have its data."""
     OUT = auto()
-    """It was removed or replaced, or has given way to the other side of a split brain."""
+    """The member was removed or replaced, or has given way to the other side of a split brain."""
 
 
 SERVING: Final = Phase.SERVING
 ENDED: Final = (Phase.LEFT, Phase.OUT)
-"""For code that every request runs: a member of an ``Enum`` takes long to look up."""
+"""These constants are for code that runs on every request, where ``Phase.X`` is too slow."""

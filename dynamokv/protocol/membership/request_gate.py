@@ -3,30 +3,33 @@
 Otherwise a quorum of the old owners and one of the new owners might not overlap. The node wraps the
 handlers of requests to replicas in ``RequestGate.serve``.
 
-A request carries one number, the latest version of a partition in its sender's topology. A replica
-that knows less fetches the newer topology first, while the request waits. The replica refuses the
-request if one of the request's partitions has changed owners since that version.
+A partition's *version* is the epoch of the topology that last changed its owners. A request carries
+one number, the highest such version in its sender's topology. If the replica's own topology is
+older than that, the request waits while the replica fetches the newer topology. The replica refuses
+the request if one of the request's partitions has changed owners since that version.
 
 A request that waits is *parked*. After each event that may have changed the topology, the node
-calls ``take_due``, which has such requests received again. The gate also refuses what this member
-is unfit for: writes while its disk hangs, and nearly all requests once it has *withdrawn*, which
-means that the other owners go on without it until its disk answers again.
+calls ``take_due``, which queues the requests that can go on, as if they had just arrived. The gate
+also refuses what this member is unfit for: writes while its disk hangs, and nearly all requests
+once it has *withdrawn*, which means that the other owners go on without it until its disk answers
+again.
 
 Rules:
-    - The request's number is the highest version of any partition, and not only of those that it is
-      about. So the usual check compares two integers. The price is that a request may wait for a
-      topology that did not concern it.
-    - A refusal (``Refresh``) names the epoch only. Its receiver fetches the topology once, and not
-      with each refusal.
+    - The request's number is the highest version of any partition, and not only of the partitions
+      that the request is about. So the usual check compares two integers. The price is that a
+      request may wait for a topology that did not concern it.
+    - A refusal (``Refresh``) carries only the epoch, and not the whole topology. So the refused
+      sender fetches the topology once, instead of getting it with each refusal.
     - Anti-entropy compares a partition with another owner's copy only when the topology is on the
-      disk. The topology is written after all earlier writes, so the comparison cannot miss one that
-      is acknowledged later.
-    - A vote for the next topology waits for the disk too. It overwrites the stored vote for the
-      present one, which until then may be the only durable copy of the present topology.
-      Comparisons and votes also wait while the holder of a read lease or a loan may still serve
-      values that it cached before a move.
-    - Only members send records. Tombstones are collected without a member that was removed, so its
-      records could bring deleted values back, or be taken for deleted themselves.
+      disk. The topology is written after all earlier writes, so those writes are on the disk too,
+      and the comparison cannot miss a write whose acknowledgement is still to come.
+    - A vote for the next topology waits for the disk too. The new vote overwrites the stored vote
+      for the present topology. Until the present topology is stored, that old vote may be its only
+      durable copy. Comparisons and votes also wait while the holder of a read lease or a loan may
+      still serve values that it cached before a move.
+    - Records of keys are accepted only from members. Once a member is removed, the ring collects
+      tombstones without waiting for it. So its records could bring deleted values back, or be
+      mistaken for writes that were already deleted.
 """
 
 from __future__ import annotations
@@ -97,7 +100,7 @@ def version_of(message: Any) -> int:
 
 
 def is_outdated(state: NodeState, message: Any) -> bool:
-    """Whether a partition of a request has changed owners since."""
+    """Whether a partition of a request has changed owners since the request's version."""
     if (version := version_of(message)) >= state.ring.version:
         return False
     versions = state.ring.record.versions
@@ -108,10 +111,14 @@ def is_outdated(state: NodeState, message: Any) -> bool:
 
 
 def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
-    """The answer of a node that has no place in a ring. A former member sends clients to the new
-    owners, because they may know no other process that would."""
+    """The answer of a node that has no place in a ring.
+
+    A former member tells clients to fetch the new topology, because they may know no other process
+    that could tell them of the new owners.
+    """
     ring = state.ring
-    # The page of a listing names no partition, so after a leave any older version is outdated.
+    # A request for a page of a listing names no partition, so ``is_outdated`` cannot judge it. Once
+    # this member has left, any request with an older version counts as outdated.
     has_missed_leave = not ring.is_member(state.node_id) and version_of(message) < ring.version
     is_from_client = ring.topology is not None and not ring.is_member(peer)
     if is_from_client and (has_missed_leave or is_outdated(state, message)):
@@ -128,9 +135,11 @@ def _turn_away(state: NodeState, peer: bytes, message: Any) -> list[Effect]:
 
 
 def catch_up_soon(state: NodeState, refused: m.Message) -> None:
-    """If a refused message is a Paxos proposal for atomic keys, have anti-entropy compare its
-    partitions soon. The other owners may have decided it, and the coordinator does not wait for
-    this one's answer then."""
+    """If a Paxos proposal for atomic keys is refused, have anti-entropy repair them soon.
+
+    The other owners may have accepted the proposal. The coordinator then does not wait for this
+    member's answer, so this member would miss the write.
+    """
     if isinstance(refused, Accept | AcceptAll):
         # ``unhinted`` has the partitions with missed writes, which anti-entropy compares first.
         state.hints.unhinted.update(map(partition_of, refused.keys))
@@ -144,7 +153,7 @@ def _is_held_off(state: NodeState, message: Any) -> bool:
 
 
 def has_to_wait(state: NodeState, message: Any) -> bool:
-    """Whether this node has to know more, or to have it on the disk, before it can answer."""
+    """Whether a request must wait, mostly until this node has fetched or stored a topology."""
     known = state.ring.epoch
     if type(message) in NEED_DISK:
         # A lease holder or a borrower may still read what it cached under an earlier topology.
@@ -156,8 +165,11 @@ def has_to_wait(state: NodeState, message: Any) -> bool:
 
 
 def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Effect]:
-    """Let a request wait, and ask its sender for the newer topology. A client's copy lacks the
-    ring's secrets, so the leader is asked in its place, once for all clients."""
+    """Let a request wait, and ask its sender for the newer topology.
+
+    If the sender is a client, the leader is asked instead, because a client's copy of the topology
+    lacks the ring's secrets. One such question serves the requests of all clients.
+    """
     if len(parked) >= limits.PARKED_MAX:
         state.counters["parked_dropped"] += 1
         return []
@@ -179,8 +191,11 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
 
 
 def take_due(state: NodeState, parked: Parked) -> list[Effect]:
-    """The requests that need not wait any more, without expired ones. Each is a step of its own,
-    because one may build on what another writes."""
+    """Requeue the parked requests that need not wait any more, and have not expired.
+
+    Each request is handled in a separate step, because it may depend on what an earlier request
+    writes.
+    """
     due = [entry for entry in parked if not has_to_wait(state, entry.message)]
     parked[:] = [entry for entry in parked if has_to_wait(state, entry.message)]
     now = state.clock.monotonic()
@@ -227,8 +242,9 @@ class RequestGate(Mechanism):
                 return [Send(peer, m.Refresh(message.id, state.ring.epoch))]
             if type(message) in _RECORDS and not state.ring.is_member(peer):
                 return _turn_away(state, peer, message)
-            # Its copy may not count in a quorum: it has not begun to copy the partition, or it may
-            # have lost writes there. ``abstain`` knows which requests are served all the same.
+            # This member's copy may be unfit to count in a quorum, because the member has not begun
+            # to copy the partition, or it may have lost writes there. ``abstain`` knows which
+            # requests are served all the same.
             unfit = state.health.why_not(eligibility.COUNT, partitions_of(state, message))
             if unfit is eligibility.UNPREPARED:
                 id = getattr(message, "id", 0)
@@ -244,7 +260,8 @@ class RequestGate(Mechanism):
         have to wait, but is never outdated here."""
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
-            # Without a topology, it votes only in epoch 0, in which the seeds elect a founder.
+            # Without a topology, this process votes only in epoch 0, in which the seeds elect a
+            # founder.
             if (self.state.ring.topology is None and message.epoch) or self.state.health.refusal:
                 return []
             if has_to_wait(self.state, message):

@@ -21,7 +21,8 @@ class OwnProbe:
     Attributes:
         helpers: members asked for an indirect probe; empty while only the target was asked.
         silent_helpers: helpers that have not answered yet.
-        full: whether it exchanges all that both sides know of the members, and not only news.
+        full: whether the two sides exchange all that they know of the members, and not only recent
+            changes.
         uses_helpers: if the target does not answer, ask helpers, and then suspect it.
     """
 
@@ -36,7 +37,10 @@ class OwnProbe:
         self.silent_helpers: list[NodeId] = []
 
     def nack(self, helper: NodeId) -> bool:
-        """A helper had no answer. Returns False if that helper has already answered, or is none."""
+        """Note a helper's report that the target did not answer it.
+
+        Returns False if that helper has already reported, or was never asked to help.
+        """
         if helper not in self.silent_helpers:
             return False
         self.silent_helpers.remove(helper)
@@ -44,7 +48,7 @@ class OwnProbe:
 
 
 class IndirectProbe:
-    """An indirect probe on behalf of ``asker``, which knows it by ``id``."""
+    """A probe that this node sends as a helper. ``id`` is the id of the ``asker``'s request."""
 
     __slots__ = ("asker", "deadline", "id", "target")
 
@@ -93,8 +97,11 @@ class Turns:
         self._left: list[NodeId] = []
 
     def become(self, members: Mapping[NodeId, object], added: Iterable[NodeId]) -> None:
-        """Set the members. New ones are inserted at random places in the present round, as if they
-        had been shuffled with it."""
+        """Adopt a new set of members.
+
+        The ``added`` members are inserted at random places in the present round, as if they had
+        been there when the round was shuffled.
+        """
         self._left = [id for id in self._left if id in members]
         for id in added:
             self._left.insert(int(self._rng.random() * (len(self._left) + 1)), id)
@@ -124,9 +131,12 @@ class Health:
 
 
 class Lateness:
-    """Whether an observed component is late as a rule. It becomes slow after three more late than
-    timely observations, and recovers after as many timely ones. So a component that is late every
-    other time does not flap."""
+    """Decides whether a component is persistently late, and so counts as ``slow``.
+
+    Each late observation adds one to a level between 0 and ``LIMIT``, and each timely observation
+    subtracts one. The component becomes slow at ``LIMIT``, and recovers only at 0. So a component
+    that is late every other time does not keep switching between the two states.
+    """
 
     LIMIT = 3
 

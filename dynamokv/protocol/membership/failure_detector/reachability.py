@@ -14,17 +14,18 @@ Rules:
       ``state.peers.slow``: up, but the coordinator asks other replicas first where it can choose.
     - A node probes others only when it is a member that serves. It answers probes earlier, also
       while it is joining.
-    - A member that is late for a read is probed before its turn, but only once it has answered
-      nothing for as long as slow reads take. A busy member keeps answering, and a frozen one does
-      not. The probes of the round go on under load, because they carry the gossip.
-    - If a verdict changes, outstanding requests continue, because they may yet be answered. If the
-      connection breaks, they have failed.
+    - A member that is late in answering a read is probed out of turn, but only after it has sent no
+      answer at all for as long as slow reads take. That tells a frozen member from a busy one,
+      which keeps answering. The regular probes continue under load, because they carry the gossip.
+    - If the verdict on a member changes, the outstanding requests to it continue, because they may
+      yet be answered. If the connection to the member breaks, those requests have failed.
     - If a member is up again, it may have missed writes. A member that was only slow may have
       missed some too, because the queue to a peer that does not answer is bounded. ``on_return`` is
       the one place that starts the repair.
-    - Gossip about a member is ordered by its *boot time*, so each run needs a later one than the
-      run before. The wall clock may go back, but the stored hybrid logical clock does not. So the
-      boot time is taken from both, and the hybrid clock is then advanced to it (``next_boot``).
+    - Gossip about a member is ordered by its *boot time*, so each run (from a start of the member
+      to its stop) needs a later boot time than the run before. The wall clock may go back, but the
+      stored hybrid logical clock does not. So the boot time is taken from both, and the hybrid
+      clock is then advanced to it (``next_boot``).
 """
 
 from __future__ import annotations
@@ -46,8 +47,11 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages.probes import BOOT_MS_MAX, PROBES, LivenessMessage, Probe
 
 FULL_SECONDS: Final = 10.0
-"""How long a disk counts as full after it refused a write. One that is nearly full takes some
-writes, and another voter needs this time to take the lead and choose a record."""
+"""How long a disk counts as full after it has refused a write.
+
+A nearly full disk still accepts some writes, so the next successful write does not end this state.
+The state must last until another voter has become the leader, and has had a ring record chosen.
+"""
 
 CLEAN_STOP: Final = "it has shut down cleanly"
 NO_NOTICE: Final = "connection lost without a shutdown notice, as in a crash or a network fault"
@@ -57,15 +61,17 @@ class Reachability(Mechanism):
     """Keeps the sets of reachable members in ``state`` current.
 
     Attributes:
-        speaks: the boot time of this run is durable, so that no later run reuses it; only then are
-            probes answered. ``Lifecycle`` sets it, once it has stored the member's identity.
+        speaks: whether this node answers probes. It does so only once the boot time of this run is
+            on disk, so that no later run can reuse that time. ``Lifecycle`` sets this flag once it
+            has stored the member's identity.
         is_probing: verdicts decide where requests are sent, and not connections alone.
         is_passed_over: the store is full, eviction cannot make room, and the other owners take the
-            writes without it. ``Lifecycle`` reads this, so that a small write which still fits does
-            not make the disk count as working.
+            writes without this member. ``Lifecycle`` reads this, so that a small write which still
+            fits does not make the disk count as working.
         on_return: called when a member is up again, or no longer slow after a long time.
         missing_since: when each member that is slow or down last answered in time.
-        vitals: the exchange of clocks and of full stores, which probes do not show.
+        vitals: tells other members this member's time, and whether its store is full. Probes show
+            neither fact.
     """
 
     def __init__(self, state: NodeState) -> None:
@@ -88,8 +94,9 @@ class Reachability(Mechanism):
         self._recheck_at = inf  # when a late peer may have fallen silent
         peers = state.peers
         table = self.detector.member_table
-        # The detector's table keeps these sets current: the members whose disks refuse writes,
-        # those whose disks hang, and those that are not to be asked because of that.
+        # The detector's table of members keeps these sets current. ``full`` has the members whose
+        # disks refuse writes, and ``stalled`` the members whose disks hang. ``withdrawn`` has the
+        # stalled members that have asked to get no more requests.
         peers.full = table.full
         peers.stalled = table.stalled
         peers.withdrawn = table.withdrawn
@@ -105,7 +112,8 @@ class Reachability(Mechanism):
             return MemberStatus(MemberVerdict.DOWN, "no link to it", state.clock.monotonic())
         found = self.detector.verdict(peer)
         if peer not in state.peers.linked and found.verdict is not MemberVerdict.DOWN:
-            # The member has reached this node over its own link, which carries no requests back.
+            # The member's probes arrive on the connection that it has opened. But requests to the
+            # member need the connection that this node opens, which is not up yet.
             return found._replace(verdict=MemberVerdict.DOWN, why="no link to it yet")
         return found
 
@@ -141,7 +149,7 @@ class Reachability(Mechanism):
         return since is not None and now - since >= limits.SLOW_MISSES_SECONDS
 
     def gossiped_state(self, peer: NodeId) -> int | None:
-        """The ``ProbedState`` that the ring has for a member; ``None`` if that is not known."""
+        """The ``ProbedState`` that gossip reports for a member; ``None`` if that is not known."""
         known = self.detector.member_table.peers.get(peer) if self.is_probing else None
         return None if known is None else known.update.state
 
@@ -186,8 +194,9 @@ class Reachability(Mechanism):
     def on_stall(self, *, is_stalled: bool, withdraws: bool) -> list[Effect]:
         """Tell the other members the verdict on this node's disk (``disk_watch.py``).
 
-        A member whose disk hangs *withdraws*, and is no longer asked, if the stall lasts and the
-        other owners of its partitions are a sound majority. Otherwise a slow disk beats none.
+        A member whose disk hangs *withdraws*, which means that it gets no more requests. It does so
+        only if the stall lasts, and the other owners of its partitions form a healthy majority.
+        Without such a majority, its slow answers are better than no answers.
         """
         self.detector.member_table.record_stall(is_stalled=is_stalled, withdraws=withdraws)
         return self._route(self.detector.tell_all(self.state.clock.monotonic()))
@@ -208,7 +217,8 @@ class Reachability(Mechanism):
         is_lost = not up and peer in state.peers.linked
         (state.peers.linked.add if up else state.peers.linked.discard)(peer)
         if up:
-            # A shutdown notice that was read after its connection broke is of the previous run.
+            # A shutdown notice that was read after its connection broke belongs to the member's
+            # previous run.
             state.peers.stopping.pop(peer, None)
         out: Outgoing = []
         if self.is_probing:
@@ -223,7 +233,11 @@ class Reachability(Mechanism):
         return self._route(self.detector.on_message(NodeId(peer), message, now))
 
     def on_undelivered(self, peer: NodeId, message: LivenessMessage) -> list[Effect]:
-        """A probe could not be sent. Without an earlier connection, that counts as a broken one."""
+        """Handle a probe that could not be sent.
+
+        If there has never been a connection to the member, the detector is told that the connection
+        is broken.
+        """
         known = self.detector.member_table.peers.get(peer)
         # ``linked`` is ``None`` until the first event of the connection, and then true or false.
         if type(message) is not Probe or known is None or known.linked is not None:
@@ -233,9 +247,10 @@ class Reachability(Mechanism):
     def tick(self, now: float) -> list[Effect]:
         """Run the failure detector, and probe the members whose answers to requests are late.
 
-        Three times decide that. ``hedging.percentile`` is what slow reads take now, their 95th
-        percentile. ``hedging.delay`` is the same, kept between a floor and the setting
-        ``hedge_after``: a read is late after it. ``answer_within`` is the timeout of a probe.
+        Three durations decide when a late member is probed. ``hedging.percentile`` is the 95th
+        percentile of the time that reads take now. ``hedging.delay`` is that percentile, kept
+        between a minimum and the setting ``hedge_after``. A read counts as late after that delay.
+        ``answer_within`` is the timeout of a probe.
         """
         # Coordinators put the peers whose answers are late into ``peers.late``.
         late_peers = self.state.peers.late
@@ -250,8 +265,9 @@ class Reachability(Mechanism):
         for peer in late_peers:
             if now >= (silent_at := self._silent_at(peer)):
                 out += self.detector.doubt(peer, now)
-            # It has answered something lately. If it still owes the answer to a read that was sent
-            # more than ``delay`` ago (``is_behind``), look again when it would count as silent.
+            # The peer has answered something lately. If it still owes the answer to a read that was
+            # sent more than ``delay`` ago (``is_behind``), look again when it would count as
+            # silent.
             elif load.credit.is_behind(peer, now - load.hedging.delay, now):
                 self.state.peers.late[peer] = None
                 self._recheck_at = min(self._recheck_at, silent_at)
@@ -265,11 +281,12 @@ class Reachability(Mechanism):
         return min(self.detector.next_deadline(), self._recheck_at) if self.is_probing else inf
 
     def _silent_at(self, peer: NodeId) -> float:
-        """When a late member counts as silent: as long after its last answer as slow reads take.
+        """The time at which a late member counts as silent.
 
-        The wait is at most half of ``answer_within``, so it does not delay the verdict on a frozen
-        member: extra probes are at least ``answer_within`` apart anyway, so even without this wait,
-        the next one would come after half of that time on average.
+        A member counts as silent once it has sent no answer for as long as slow reads take. That
+        wait is limited to half of ``answer_within``, so that it does not delay the verdict on a
+        frozen member. Probes out of turn are at least ``answer_within`` apart anyway, so even
+        without the wait, the next such probe would come after half of ``answer_within`` on average.
         """
         load = self.state.load
         longest = self.detector.settings.answer_within / 2
@@ -316,7 +333,8 @@ class Reachability(Mechanism):
             slow_since = self._slow_since.pop(peer, now)
         counts_as_up = verdict is not MemberVerdict.DOWN
         has_changed = counts_as_up != (peer in peers.up)
-        # What comes and goes at the address of a displaced member is another process.
+        # A member is ``displaced`` if another process has answered at its address. A change of the
+        # connection then says nothing about the member itself.
         if has_changed and peer not in peers.displaced:
             peers.changed_at[peer] = now
         if not counts_as_up:
@@ -324,8 +342,8 @@ class Reachability(Mechanism):
             return []
         if peer not in peers.up:
             peers.up.add(peer)
-            # ``seen_up`` are the members that have been up before in this run. Such a one has
-            # ``returned``, and for a while counts as one that may have missed writes.
+            # ``seen_up`` are the members that have been up before in this run. If such a member
+            # comes up again, it is noted in ``returned``, because it may have missed writes.
             if peer in peers.seen_up:
                 peers.returned[peer] = now
             peers.seen_up.add(peer)

@@ -1,7 +1,7 @@
 """Health: what a member says of itself and of its ring.
 
-``judgement`` is behind ``/readyz`` and ``status --check``, and ``health_log`` logs its changes.
-``readiness`` and ``alerts`` word what a process waits for, and what the ring lacks.
-``regions`` does both for each region. ``fault_reports`` tells all members of the faults that only
-one of them can see.
+``judgement`` makes the health check that ``/readyz`` and ``status --check`` report. ``health_log``
+logs when faults begin and end. Three modules make texts for operators: ``readiness`` says what a
+starting process waits for, ``alerts`` says what the ring lacks, and ``regions`` describes the state
+of each region. ``fault_reports`` tells all members of the faults that only one of them can see.
 """

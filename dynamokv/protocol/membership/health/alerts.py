@@ -1,8 +1,8 @@
-"""Alerts for operators: what the ring lacks, and what a new record has cost.
+"""Alerts for operators: what the ring lacks, and what a new ring record has given up.
 
-These functions only make texts, for the log, ``status()`` and errors. Each one named ``why_...``
-describes a fault and its cure, as this member sees it, or returns an empty text. Commands in the
-advice name ``state.contact``, the address of a running member.
+These functions only make texts, for the log, ``status()`` and errors. Each function named
+``why_...`` describes a fault and its cure, as this member sees it, or returns an empty text.
+Commands in the advice name ``state.contact``, the address of a running member.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def why_undecidable(state: ProcessState) -> str:
 
 
 def why_no_majority(state: NodeState) -> str:
-    """Which majority is missing with members that are down, and what helps; empty if none is."""
+    """Which majority is lost because members are down, and what helps; empty if none is lost."""
     peers = state.peers
     record = state.ring.topology
     up = state.member_ids_up() - peers.displaced
@@ -45,7 +45,8 @@ def why_no_majority(state: NodeState) -> str:
     cure = f"start the members that are down; {recover_advice(state.contact)}"
 
     def lacking(level: int, region: str, members: Set[NodeId]) -> str:
-        # Only partitions with an owner that is down count. Any other recovers by itself.
+        # Only partitions with an owner that is down count. Other partitions that lack a majority
+        # regain it without an operator.
         down = members - up
         count = sum(not down.isdisjoint(record.owners[p]) for p in service.unserved(level, region))
         text = f"{count} of {record.partitions} partitions lack a majority of their owners"
@@ -55,7 +56,8 @@ def why_no_majority(state: NodeState) -> str:
         return f"{text}: {why_cut_off(state) or cure}"
     for region in region_healths(state):
         members = {it.node_id for it in record.members if it.region == region.name}
-        # A region that is cut off may serve beyond the cut, and has an alert of its own.
+        # A region that is cut off may still serve on the other side of the broken link, and gets a
+        # separate alert.
         if not region.is_cut_off and (
             text := lacking(Consistency.LOCAL_QUORUM, region.name, members)
         ):
@@ -66,8 +68,9 @@ def why_no_majority(state: NodeState) -> str:
 
 def with_cure(state: NodeState, text: str) -> str:
     """This text, followed by ``why_no_majority`` unless it has the advice already."""
-    # The reason why this member refuses to serve has its own cure. The other members may be
-    # running then, and a recovery would split their ring.
+    # If the text says why this member refuses to serve, it already names a cure. The advice to
+    # recover the ring would then be harmful: the other members may be running, and a recovery would
+    # split their ring.
     cure = "" if RECOVER_ADVICE in text or text == state.health.refusal else why_no_majority(state)
     return f"{text}; {cure}" if cure not in text else text
 
@@ -79,8 +82,11 @@ def write_copies(state: NodeState) -> int:
 
 
 def copies_meant(record: RingRecord) -> int:
-    """How many owners a write should reach: in each region all that it has, and at least
-    ``safe_n``, which is ``n`` up to three."""
+    """How many owners a write should reach.
+
+    That is the fewest owners that any partition has, but at least ``safe_n`` for each region.
+    ``safe_n`` is the smaller of ``n`` and three.
+    """
     return max(record.safe_n * max(1, len(record.regions)), min(map(len, record.owners)))
 
 
@@ -91,9 +97,12 @@ def copies_text(copies: int, n: int) -> str:
 
 
 def lacks_copies(state: NodeState) -> bool:
-    """Whether partitions have fewer owners than this site is meant to have. That is one for each
-    seed or member, up to ``safe_n``: further copies are extra. A site whose hosts come and go
-    behind one DNS name is meant to have ``safe_n`` of them."""
+    """Whether some partition has fewer owners than this deployment is meant to provide.
+
+    A deployment is meant to provide one owner for each seed or member, but no more than ``safe_n``,
+    the smaller of ``n`` and three. If its hosts come and go behind one DNS name, it is meant to
+    provide ``safe_n`` owners.
+    """
     record = state.ring.topology
     settings = state.settings
     if record is None or record.replicas >= record.safe_n:
@@ -157,7 +166,8 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
     # ``recoveries`` counts the records that were forced without a majority of the voters.
     forced = after.recoveries > before.recoveries
     if not forced and after.epoch != before.epoch + 1:
-        # Members that are missing after several records may have left in good order.
+        # This member has skipped some ring records. The members that are missing now may have left
+        # in good order during those records.
         return []
     # A member is lost if the new record marks it so, or lacks it although it was not leaving.
     named = {m.node_id for m in after.members}
@@ -175,7 +185,8 @@ def losses(before: RingRecord, after: RingRecord) -> list[str]:
             "if those members still run behind a network cut, there are two rings now, so stop "
             "them"
         )
-    # The partitions that have new owners, and had too few others left to be sure of every write.
+    # Find the partitions that got new owners, and whose surviving owners are too few to be sure to
+    # hold every acknowledged write.
     if reduced := [
         p for p in partitions_at_risk(before, without=lost) if before.owners[p] != after.owners[p]
     ]:

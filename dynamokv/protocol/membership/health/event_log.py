@@ -38,8 +38,11 @@ def member_changes(before: RingRecord | None, after: RingRecord) -> list[Effect]
 
 
 def n_changes(state: ProcessState, after: RingRecord) -> list[Effect]:
-    """A line if this topology brings another ``n``. The first of a run gets a warning if it
-    overrules the setting, because the operator may believe that the setting applies."""
+    """A log line if this topology changes ``n``, the number of copies of each key.
+
+    The first topology after a start causes a warning if its ``n`` differs from the setting ``n``,
+    because the operator may believe that the setting applies.
+    """
     before = state.ring.topology
     setting = state.settings.n
     if before is not None:

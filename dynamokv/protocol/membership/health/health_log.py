@@ -3,8 +3,9 @@
 A warning for each missed probe would fill the log during every deploy. So only a fault that lasts
 for ``WARN_SECONDS`` is logged.
 
-About once a second, a member that serves lists the faults that it sees. Each has a short name, and
-details that other modules word, mostly ``alerts.py``. The name tells a new fault from a known one.
+About once a second, a member that serves lists the faults that it sees. Each fault has a short name
+and a text with details. Other modules write that text, mostly ``alerts.py``. The name is used to
+tell a new fault from a fault that is already known.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.types import Consistency
 
 WARN_SECONDS: Final = 10.0
-"""Longer than a member is away when its web server replaces the process that runs it."""
+"""How long a fault must last to be logged.
+
+This is longer than a member is away when its web server replaces the process that runs the member.
+"""
 
 HINTS_FULL: Final = "hints are full"
 """This fault is logged at once, because writes fail already."""
@@ -38,7 +42,8 @@ class HealthLog(Mechanism):
     def upkeep(self, now: float) -> list[Effect]:
         """Log what has changed."""
         state = self._life.state
-        # So ``HINTS_FULL`` ends when the members for which hints were refused are back.
+        # Forget that hints were refused for members that are up again, so that the fault
+        # ``HINTS_FULL`` ends.
         state.hints.forget_refusals(set(state.ring.member_ids) - state.peers.up)
         faults = self._faults()
         self._since = {name: self._since.get(name, now) for name in faults}

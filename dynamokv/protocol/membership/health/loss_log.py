@@ -1,11 +1,12 @@
 """Loss log: warns when the ring goes on without most voters, or most copies of a partition.
 
-``Lifecycle`` reports each new topology, ``alerts.losses`` words what it has cost, and the health
-log fetches the ``warnings``.
+``Lifecycle`` passes each new topology to ``on_record``. ``alerts.losses`` describes what the ring
+has lost with that topology. The health log calls ``warnings`` to fetch the delayed warnings.
 
-A program that ends closes its members in memory (without data directories) one by one, and the last
-of them sees the others as lost. But that ring does not go on. So a ring in memory notes a loss at
-INFO, and warns only if it still runs a moment later. A forced recovery is always warned of at once.
+A program may run several members in memory, without data directories. When it ends, it closes them
+one by one, and the last member sees the others as lost. That deserves no warning, because the ring
+is about to end too. So a ring in memory logs a loss at INFO, and warns only if it still runs a
+moment later. A forced recovery always causes a warning at once.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from dynamokv.protocol.membership.health.alerts import losses
 from dynamokv.ring.record import RingRecord
 
 GOES_ON_SECONDS: Final = 5.0
-"""Longer than the slowest close of two more members."""
+"""How long a ring in memory delays its warning: longer than closing two more members can take."""
 
 
 class LossLog:
@@ -40,7 +41,7 @@ class LossLog:
         return [Report("ring", "INFO", text) for text in texts]
 
     def warnings(self, now: float) -> list[Effect]:
-        """Those that have become due."""
+        """Return the delayed warnings that have become due, and forget them."""
         before = self._due
         self._due = {text: at for text, at in self._due.items() if at > now}
         return [Report("ring", "WARNING", text) for text in before if text not in self._due]

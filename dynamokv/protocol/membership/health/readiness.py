@@ -1,12 +1,13 @@
 """Readiness messages: what a process that is not ready waits for, and what an operator can do.
 
-``why_not_ready`` words the timeout of a join, and the reason in the health check. It only reads the
-process's ``Lifecycle``, and names the first of these steps that is not done:
+``why_not_ready`` makes the text of the error when a join times out, and the reason that the health
+check gives. It only reads the process's ``Lifecycle``, and names the first of these steps that is
+not done:
 
 1. Without a topology, its ``Seeker`` asks the seeds for a place in a ring. If no seed knows a ring,
 one of them, the *founder*, creates it.
 2. After a restart, the member checks that no other ring or copy of it has taken over.
-3. The voters record its address, zone and weight, if these are new.
+3. The voters record the member's address, zone and weight, if these are new.
 4. A new member copies its partitions.
 """
 
@@ -26,7 +27,7 @@ GONE = "if the whole ring is gone, restart this process"
 
 
 def why_not_ready(life: Lifecycle) -> str:
-    """The text, with advice if the ring lacks a majority."""
+    """What this process waits for, followed by advice if the ring lacks a majority."""
     return with_cure(life.state, _waits_for(life))
 
 
@@ -80,7 +81,7 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
             "This member's stored topology is damaged, so it needs that of another member: start "
             "the other members, and name them in seeds"
         )
-    if seeker.leader:  # a member has named the one that decides about places
+    if seeker.leader:  # the leader, which admits new members, is known
         return (
             f"The member at {seeker.leader} admits new members: check that it is up, and resolve "
             f"what its answer names; {GONE}"
@@ -147,8 +148,10 @@ def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
 
 
 def _which_seed(state: NodeState, seeker: Seeker) -> str:
-    """Advice for a process whose own address is none of the seeds, though one of them may mean
-    it."""
+    """Advice for a process whose address is not among the seeds.
+
+    One of the seeds may be another name for this process.
+    """
     if any(address in seeker.own for group in state.seeds.values() for address in group):
         return ""
     return (
@@ -158,7 +161,7 @@ def _which_seed(state: NodeState, seeker: Seeker) -> str:
 
 
 def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
-    """The progress of a member that has its place, and still copies its data."""
+    """The progress of a member that is in the ring record, and still copies its data."""
     state = life.state
     topology = state.ring.record
     sources = list[str]()

@@ -3,8 +3,8 @@
 A region is a datacenter with ``n`` copies of each key. These texts are for the log, the health
 check and ``status()``.
 
-A member cannot tell a region that is gone from one that serves beyond a broken link. So the advice
-for a silent region says what giving it up costs in both cases.
+If a region is silent, a member cannot tell whether the region is gone, or still serves behind a
+broken link. So the advice names the cost of dropping the region in both cases.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ class RegionHealth(NamedTuple):
 
     Attributes:
         stage: ``WAITING`` for ``n`` members, ``COPYING`` its data, ``SERVING``, or ``LEAVING``.
-        members: those that the ring has not given up as lost.
-        up: those of them that this member reaches, itself included.
+        members: the region's members that the ring has not given up as lost.
+        up: the ``members`` that this member reaches, itself included.
     """
 
     name: str
@@ -43,12 +43,12 @@ class RegionHealth(NamedTuple):
 
 
 def region_title(name: str) -> str:
-    """How texts name a region. Only the first one can lack a name."""
+    """How texts name a region. Only the ring's first region can lack a name."""
     return f"region {name!r}" if name else "the first region"
 
 
 def region_healths(state: NodeState) -> list[RegionHealth]:
-    """All regions that have members, the first region first. None in a ring without regions."""
+    """All regions that have members, the first region first; empty in a ring without regions."""
     record = state.ring.topology
     if record is None or not record.regions:
         return []
@@ -63,8 +63,10 @@ def region_healths(state: NodeState) -> list[RegionHealth]:
 
 
 def region_fault(record: RingRecord, region: RegionHealth, contact: str) -> tuple[str, str]:
-    """What needs an operator, and the details with the cure. Both are empty if nothing does.
-    ``contact`` is the address of a running member."""
+    """The name of the region's fault, and a text with the details and the cure.
+
+    Both are empty if the region has no fault. ``contact`` is the address of a running member.
+    """
     title = region_title(region.name)
     if region.stage is Stage.WAITING:
         return f"{title} is waiting", _why_waiting(record, region)
@@ -82,7 +84,8 @@ def region_fault(record: RingRecord, region: RegionHealth, contact: str) -> tupl
 
 
 def _why_waiting(record: RingRecord, region: RegionHealth) -> str:
-    # The right name may be that of a new region, so the existing ones are not offered as the cure.
+    # The advice does not suggest the name of an existing region, because the operator may have
+    # meant a new region.
     others = " and ".join(map(region_title, record.regions))
     rename = "If its name is misspelt, restart its members with the right one"
     # ``copies`` is ``n`` for each region that owns data, and this one would add ``n`` more.

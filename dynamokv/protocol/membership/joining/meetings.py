@@ -1,9 +1,10 @@
 """Split-brain detection: a member keeps asking which processes run where its ring should be.
 
-A site can end up with two rings: an empty host founds one while the first is out of reach, or
-somebody starts a copy of a data directory. Both sides then accept writes, and can never merge. The
-failure detector does not notice that, because it probes only the members of its own record. So this
-module looks for a second *history*: another ring with the same cluster name, or a copy of a member.
+A deployment can end up with two rings: an empty host founds one while the first ring is out of
+reach, or somebody starts a copy of a data directory. Both sides then accept writes, and can never
+merge. The failure detector does not notice that, because it probes only the members of its own
+record. So this module looks for a second *history*: another ring with the same cluster name, or a
+copy of a member.
 
 In a *meeting*, two processes exchange an ``Introduction``, the facts about each one's ring. In the
 code, ``me`` is the introduction of this process, and ``other`` the one that it has received. A
@@ -19,9 +20,9 @@ code, ``me`` is the introduction of this process, and ``other`` the one that it 
 ``Lifecycle`` calls ``tick`` about once a second. A member asks at four kinds of address: its seeds,
 the address of any peer at which another process answers, its own old address, and any other address
 at which a peer's record has this member. When a link comes up, it sends ``_HELLO``. The answer
-arrives in ``on_introduction``, and ``_judge`` acts on the worst verdict of all that it has met. The
-process that is asked judges too, so it is enough if one side knows the other. A starting member
-does not serve while it ``is_waiting``.
+arrives in ``on_introduction``, and ``_judge`` acts on the most severe verdict among all processes
+that the member has met. The process that is asked judges too, so it is enough if one side knows the
+other. A starting member does not serve while it ``is_waiting``.
 
 An introduction is a ``QUESTION``, which wants one back, an ``ANSWER``, or a ``RELAY``, by which a
 fellow passes on the introduction of a rival. It travels in ``AskAnyRing``, an effect that sends a
@@ -37,16 +38,17 @@ Rules:
       does not have its new address recorded.
     - A member that is outranked stops serving at once, and tells its fellows of the rival. They may
       not reach the rival themselves.
-    - It gives way only a moment later, because a fellow may know better, and object. The ring's
-      only write may be on that fellow alone. Or this member may still be starting, while the rest
-      of its ring serves.
-    - A rival that falls silent counts for some seconds more. Its web server may only be replacing
-      the worker process.
-    - Ports of one machine are reused by unrelated rings with the default name. So another ring is a
-      rival only at a seed, or if all hosts have the same settings.
+    - An outranked member waits a moment before it gives way, because a fellow may know better, and
+      object. For example, the fellow may hold the only write that the ring has. Or this member may
+      still be starting, while the rest of its ring serves.
+    - A rival that falls silent still counts as present for some seconds. Its web server may only be
+      replacing the worker process.
+    - Ports of one machine are reused by unrelated rings with the default name. So another ring
+      counts as a rival only if it answers at a seed, or if this member has no configured address,
+      which suggests that all hosts have the same settings.
 
-A fellow objects by answering that it still serves, or has writes in a ring that seemed unwritten.
-That changes the facts of ``me``, and so the verdict.
+A fellow objects by answering that it still serves, or that it holds writes although the ring seemed
+to have none. That answer changes the facts in ``me``, and so changes the verdict.
 """
 
 from __future__ import annotations
@@ -83,14 +85,16 @@ OBJECTION_SECONDS: Final = 1.0
 """How long a member is outranked before it gives way. Its fellows answer within milliseconds."""
 
 REFUSAL_SECONDS: Final = 3.0
-"""How long a starting member is outranked before it is refused. Meanwhile the rival may begin to
-serve, so that this member can join it."""
+"""How long a starting member is outranked before its start fails.
+
+Meanwhile the rival may begin to serve, so that this member can join the rival's ring.
+"""
 
 LAPSE_SECONDS: Final = 5.0
-"""How long an introduction counts that is not repeated."""
+"""How long an introduction stays valid if it is not repeated."""
 
 ALONE_SECONDS: Final = 0.1
-"""How long a member without seeds or fellows listens at its old address."""
+"""How long a member without seeds or fellows waits for an answer from its old address."""
 
 _HELLO: Final = m.Identify(wire.ASKS_INTRODUCTION)
 
@@ -111,7 +115,8 @@ class Meetings:
         check: finds out whether the peers' records have this member elsewhere. It is then
             *superseded* by a copy.
         topology_for: the ring's record, as it may be sent on a link.
-        give_way: ends this member. It gets where to join, and why.
+        give_way: ends this member. Its arguments are the addresses at which to join, and the
+            reason.
 
     Attributes:
         asked: the addresses that are asked, by their links.
@@ -134,7 +139,7 @@ class Meetings:
         self._topology_for = topology_for
         self._give_way = give_way
         self.asked: dict[bytes, str] = {}
-        # By the links that are up: the last answer, or None before the first.
+        # For each link that is up, the last answer on it, or None if there has been no answer yet.
         self._answers: dict[bytes, wire.Introduction | None] = {}
         self._heard: dict[str, _Heard] = {}  # by the address of the process
         self._old_address = ""  # where the record has this member, if it runs elsewhere now
@@ -148,7 +153,8 @@ class Meetings:
         answers = self._answers
         me = self._profile.sketch()
         old_link = _link(self._old_address)
-        # A process at the old address may be the original, however long it takes to say so.
+        # A process at the old address may be the original, so its answer is awaited without a time
+        # limit.
         awaits_original = old_link in answers and answers[old_link] is None
         if state.health.refusal or awaits_original or self.why_behind():
             return True
@@ -176,7 +182,10 @@ class Meetings:
 
     @property
     def may_be_copy(self) -> bool:
-        """Whether its record could lead a client or a newcomer to the ring that it is a copy of."""
+        """Whether this member's directory may be a copy.
+
+        If so, its ring record could lead a client or a newcomer to the original ring.
+        """
         remembered = self._remembered
         return bool(remembered.sightings or (remembered.unconfirmed and self.is_waiting))
 
@@ -231,7 +240,8 @@ class Meetings:
             self._began = now
         self._old_address = old_address
         wanted = {*seeds.addresses(state).values()}
-        # The seeds may confirm remembered addresses, and so may the absence of the original.
+        # A remembered address is confirmed if a seed leads to it. The absence of the original at
+        # this member's old address may confirm remembered addresses too.
         self._remembered.on_seeds(wanted)
         self._remembered.forget_former()  # unconfirmed addresses that the record no longer has
         if old_address and self._is_done_asking(_link(old_address)):
@@ -257,8 +267,11 @@ class Meetings:
         ]
 
     def _follow_copy(self) -> str:
-        """Where a copy of this member may run; empty if nowhere. If it has answered there, the
-        search is prolonged, so the two stay in touch without the peer that led one there."""
+        """The address at which a copy of this member may run; empty if there is none.
+
+        If the copy has answered there, this member keeps asking that address for longer. So the two
+        stay in touch even if the peer that named the address goes away.
+        """
         address = self._check.address_of_copy()
         if (other := self._answers.get(_link(address))) and other.member == self._state.node_id:
             self._check.on_copy_met()
@@ -301,11 +314,12 @@ class Meetings:
         return [e.Report("ring", "WARNING", text), *self.on_introduction(link, other)]
 
     def on_introduction(self, peer: bytes, other: wire.Introduction) -> list[Effect]:
-        """Note what a process says of itself, or a fellow of a rival, and act on the verdict."""
+        """Note an introduction, which a fellow may have relayed for a rival. Act on the verdict."""
         state = self._state
         me = self._profile.sketch()
-        # The address may become confirmed: by its record, because a seed has led to it, or because
-        # the process there has called.
+        # The process's address may now become confirmed, in one of three ways: by what the process
+        # has answered there, because a seed has led to the process, or because the process has
+        # called this member.
         if self.asked.get(peer) in self._remembered.unconfirmed:
             self._remembered.on_answer(self.asked[peer], me, other)
         elif peer in self.asked:
@@ -327,14 +341,17 @@ class Meetings:
         invites = state.settings.finds_address and not self.may_be_copy
         if verdict is LEARN:
             effects.append(Send(peer, state.features.topology_request))
-        # A process without a ring is told only if all hosts may have the same settings. It may then
-        # be the only seed, and know nobody to ask.
+        # A process without a ring is sent the topology only if all hosts may have the same
+        # settings. That process may then be the only seed, and know no other address to ask.
         elif verdict is TELL and (is_fellow(me, other) if other.ring else invites):
             effects.append(Send(peer, m.TopologyReply(id=0, topology=self._topology_for(peer))))
         return effects + self._judge(repeats=False)
 
     def is_closed(self, link: bytes) -> bool:
-        """Whether this was one of its links. A late answer on it must not count as a call."""
+        """Whether this link was opened for a meeting, and has been closed since.
+
+        A late answer on such a link must not be taken for a call from the other process.
+        """
         return link.startswith(_link("")) and link not in self.asked
 
     def _is_unconfirmed(self, link: bytes, other: wire.Introduction) -> bool:
@@ -352,8 +369,8 @@ class Meetings:
         met = {it.address: it for it in self._answers.values() if it}
         met |= {address: heard.introduction for address, heard in self._heard.items()}
         met = {address: met[address] for address in self._remembered.usable(met)}
-        # Its own ring answers at an unconfirmed address, and its record has it at another address
-        # than its present one. So this directory may be a copy.
+        # This member's ring answers at an unconfirmed address, and this member does not run at the
+        # address that its ring record has for it. So its directory may be a copy.
         if self._remembered.sightings and self._old_address:
             return self._stay_out(now) + (self._ask_again(None) if repeats else [])
         rivals = [it for it in met.values() if is_rival(me, it)]
@@ -373,7 +390,7 @@ class Meetings:
         if stronger and FOLLOW in verdicts and seconds >= OBJECTION_SECONDS:
             why = self.split.partition(": ")[0]  # without the advice
             return self._give_way([stronger.address], why)
-        # It cannot give way, and has never been ready in this run: its start fails.
+        # This member cannot give way, and has never been ready in this run: its start fails.
         if stronger and not self._profile.has_served and seconds >= REFUSAL_SECONDS:
             reason = m.JoinReason.DUPLICATE if stronger.ring == me.ring else m.JoinReason.MISMATCH
             return [e.JoinFailed(reason, self.split)]
@@ -412,14 +429,16 @@ class Meetings:
             if self.asked[link] in self._remembered.unconfirmed:
                 effects.append(self._hello(link))
                 continue
-            # An ignored process stays so, and a fellow that is not ahead has nothing new to say.
+            # Two kinds of process are not asked again: an ignored process, whose verdict cannot
+            # change, and a fellow that has no newer record.
             if other and (
                 meet(me, other) is IGNORE or (is_fellow(me, other) and other.epoch <= me.epoch)
             ):
                 continue  # any other verdict may change: a process without a ring may found one
-            # Send a full introduction, so that the other side can judge too. Asking for its record
-            # would not do, because the answer to a copy goes to the original. But an introduction
-            # without a start time was made up here, and that process is only greeted again.
+            # Send a full introduction, so that the other side can judge too. A request for the
+            # other side's record would not be enough: if this member is a copy, the answer would be
+            # sent to the original. An introduction without a start time was not received, but made
+            # up by ``of_other_ring``. Such a process only gets ``_HELLO`` again.
             if other and other.started_ms:
                 told.append(link)
             else:

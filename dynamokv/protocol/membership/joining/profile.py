@@ -2,15 +2,17 @@
 
 Split-brain detection (``meetings.py``) exchanges introductions, and ``verdicts.py`` compares them.
 A ``cluster`` is the configured name of a deployment. A ``ring`` is the id that one founding has
-made, ``cluster_id`` in the topology. Two processes of one cluster are *rivals* if they have two
-rings, two topologies of one epoch (``lineage``, a hash of the members, tells these apart), or
-copies of one directory. ``run``, a random number, tells any two processes apart.
+made, ``cluster_id`` in the topology. Two processes of one cluster are *rivals* in three cases: they
+belong to different rings, they have different topologies of the same epoch, or they run from copies
+of one directory. ``lineage``, a hash of the members, tells two topologies of one epoch apart.
+``run``, a random number, tells any two processes apart.
 
 Only one rival may serve. Two facts weigh most in that choice:
 
 - ``stake`` is what the ring would lose by giving way: ``NOTHING``, ``INDEPENDENCE`` (a member has
   no seeds, so it was never told to join another ring), or ``WRITES``.
-- ``reach`` is how much of the ring is there: a ``MINORITY``, a ``MAJORITY``, or it is ``SERVING``.
+- ``reach`` is how much of its ring the process reaches: a ``MINORITY`` or a ``MAJORITY``. The
+  highest value, ``SERVING``, means that it reaches a majority and also serves.
 
 A process of another ring may not have introduced itself. ``of_other_ring`` makes up facts for it.
 """
@@ -65,7 +67,10 @@ class Profile:
         self._started_ms = state.clock.wall_ms()
 
     def sketch(self) -> Introduction:
-        """All but ``reach`` and ``stake``, which take time, and matter only between rivals."""
+        """An introduction without ``reach`` and ``stake``.
+
+        Those two facts take time to compute, and matter only between rivals.
+        """
         state = self.state
         ring = state.ring.topology
         me = as_newcomer(state)
@@ -82,24 +87,30 @@ class Profile:
             is_provisional=is_provisional(ring.cluster_id, state.clock.wall_ms()),
             # It may set its store aside, and join a rival as a new member.
             rejoins=state.settings.rejoins and state.settings.durable,
-            # A directory that has moved to a new address is at home there once it has served
-            # with fellows. The stale copy at the old address must not oust it then.
+            # ``is_home`` says that the directory runs at its recorded address. A directory that has
+            # moved also counts as at home once it has served with other members, so that a stale
+            # copy at the old address cannot oust it.
             is_home=self._is_home or (self.has_served and len(members) > 1),
             used_ms=self._used_ms,
             started_ms=self._started_ms,
         )
 
     def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
-        """All facts. A ring serves if one of these ``fellows``, other members of it, does. A stake
-        of ``WRITES`` is remembered once it is found, because the search takes time."""
+        """A complete introduction.
+
+        ``fellows`` are introductions of other members of this ring. If one of them serves, the ring
+        counts as serving. A stake of ``WRITES`` is remembered once it is found, because searching
+        the store for writes takes time.
+        """
         state = self.state
         health = state.health
         reach = Reach.MINORITY
         # A member is ``displaced`` if another process answers at its address.
         reachable = state.peers.up - state.peers.displaced
         group = state.ring.topology and GroupService(state.ring.topology, reachable)
-        # The members that it reaches are a quorum of ``any`` one partition: among its owners in
-        # some region (``regions`` lists those), or among all its owners.
+        # Check whether the reachable members form a quorum of at least one partition. A quorum of
+        # the partition's owners in one region is enough (``regions`` lists such regions), and so is
+        # a quorum of all its owners.
         if group and (group.regions(any) or group.serves(Consistency.QUORUM, quantifier=any)):
             reach = Reach.SERVING if self.has_served and not health.refusal else Reach.MAJORITY
         # A store that is in doubt may have lost writes, so its ring is taken to have some.
@@ -122,21 +133,23 @@ class Profile:
             # ``attempt`` raises ``WouldBlock`` instead of waiting for the disk.
             found = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)
             return any(found) or not self.state.hints.is_empty
-        except (StorageError, WouldBlock):  # only writes put these ranges into a table
+        except (StorageError, WouldBlock):  # the ranges reach the disk only after a write
             return True
 
     def of_other_ring(self, address: str, cluster: str) -> Introduction:
-        """A process of another ring that has not introduced itself.
+        """Make up an introduction for a process of another ring that has sent none.
 
-        It may hold data, so it gets the stake ``WRITES``, and outranks a ring without writes. It
-        also gets ``MAJORITY``, the size 1 and the highest id. Among rings with writes, it therefore
-        outranks only a minority, or a ring of one member that does not serve yet. So it stops no
-        ring that has writes and serves.
+        The process may hold data, so it gets the stake ``WRITES``, and outranks any ring without
+        writes. It also gets the reach ``MAJORITY``, the size 1 and the highest ring id. With these
+        facts, it outranks a ring with writes only if that ring reaches a minority, or has a single
+        member and does not serve yet. So a made-up introduction never stops a ring that has writes
+        and serves.
         """
         me = self.sketch()
         # Its node id is unknown, so 16 zero bytes stand in. Any ``run`` but this process's will do.
         known = me._replace(cluster=cluster, member=bytes(16), address=address, run=me.run ^ 1)
-        # The founding time follows the first six bytes of a ring id. So neither ring is the older,
-        # and this id wins a tie.
+        # The founding time follows the first six bytes of a ring id. The made-up id copies this
+        # ring's founding time, so that neither ring is the older. Its first six bytes make it win
+        # that tie.
         known = known._replace(ring=b"\xff" * 6 + me.ring[6:], size=1)
         return known._replace(reach=Reach.MAJORITY.value, stake=Stake.WRITES.value)

@@ -1,11 +1,12 @@
 """Fencing by epoch: a member checks its ring record against those of the peers that it remembers,
 so that it does not serve beside a copy of its directory that has taken its place.
 
-A peer sends all that is meant for a member to the address in its own record. So a process at an
-earlier address gets neither answers nor gossip, and would never learn that it is outdated. But two
-questions are answered on the connection by which they came: the greeting of a new link, whose
-answer names the peer's epoch, and an *anonymous* request for the record, which has no node id, as
-if from a client.
+A peer sends every message for a member to the address that the member has in the peer's ring
+record. So a process at an earlier address gets neither answers nor gossip, and would never learn
+that it is outdated. But two questions are answered on the connection by which they came. One is the
+greeting on a new link, whose answer names the peer's epoch, the number of its ring record. The
+other is an *anonymous* request for the record, which carries no node id, as if it came from a
+client.
 
 For example, the directory of member M is copied from host A to host B. It starts there, and the
 ring records the address B. Later the process at A starts again:
@@ -19,20 +20,24 @@ ring records the address B. Later the process at A starts again:
 
 Rules:
     - A member that restarts waits for each peer's epoch, unless the connection has failed. Once one
-      has answered, the others get only a moment, so that a frozen host does not delay each restart.
+      peer has answered, the others get only a moment, so that a frozen host does not delay each
+      restart.
     - If a peer has a newer record, the restarting member serves nothing until it has the record
       too.
-    - A member that serves already is not stopped by an epoch: it is briefly behind at every change.
-      It asks anonymously if a peer greets with another epoch, or is connected and stays silent.
-    - A record that has this member at another address supersedes it, unless it is older than the
-      member's own. The member stays superseded until it has a newer record, or one with that
-      address. A peer sends it such a record only if the peer reaches no other process with the same
-      id. The member may then move back (``address_change.py``).
+    - A member that already serves does not stop when a peer names a higher epoch, because members
+      are briefly behind at every change of the record. Instead, it asks anonymously for the record
+      of a peer that names another epoch, or that is connected but stays silent.
+    - A record that has this member at another address supersedes the member, unless that record is
+      older than the member's own. The member stays superseded until its own record is newer than
+      that record, or has the member at that other address too. A peer sends the member such a
+      record only if the peer reaches no other process with the same id. The member may then move
+      back (``address_change.py``).
     - A copy of the ring's only voter can record its own address without any peer. It then has the
       highest epoch, while the peers keep the older record, and talk to the original. So an older
-      record supersedes a member too if it is *passed over*: a peer keeps answering it anonymously,
-      but none under its id. One answer under its id ends that. A member counts as passed over only
-      after a while, so that a meeting of the two processes can decide first.
+      record also supersedes a member if the member is *passed over*: a peer keeps answering the
+      member's anonymous questions, but no peer answers the questions that carry its node id. A
+      single answer to a question with its node id ends that state. A member counts as passed over
+      only after a while, so that a meeting of the two processes can decide first.
 """
 
 from __future__ import annotations
@@ -52,8 +57,10 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import Identified, Identify
 
 SILENCE_SECONDS: Final = 2.0
-"""How long a connected peer is silent before it is asked for its record, and the pause until the
-next one is asked. Most such peers are only busy."""
+"""How long a connected peer must be silent before it is asked for its ring record.
+
+This is also the pause before the next silent peer is asked. Most silent peers are only busy.
+"""
 
 SEARCH_SECONDS: Final = 10.0
 """How long a copy is looked for at an address that only an older record names."""
@@ -75,7 +82,8 @@ class RecordCheck:
         self._reach = reach
         self._remembered = remembered
         self._began = self._asked_at = self._state.clock.monotonic()
-        # By the links that are up: the epoch that the peer has named. The next to ask comes first.
+        # For each peer whose link is up, the epoch that it has named. The peer that will be asked
+        # next comes first.
         self._epochs: dict[NodeId, int] = {}
         self._elsewhere = ""  # another address at which a peer's record has this member
         self._elsewhere_epoch = 0  # the epoch of that record
@@ -103,14 +111,18 @@ class RecordCheck:
 
     @property
     def _may_be_passed_over(self) -> bool:
-        # Whether the verdict is still open. It needs a second anonymous question, which is sent
-        # after ``SILENCE_SECONDS``, and its answer gets as long again.
+        # Whether it is still undecided if this member is passed over. Deciding takes a second
+        # anonymous question, which is sent after ``SILENCE_SECONDS``. The answer is awaited for
+        # another ``SILENCE_SECONDS``.
         seconds = self._state.clock.monotonic() - self._unanswered_since
         return 0 <= seconds < 2 * SILENCE_SECONDS and not self._is_answered_under_own_id
 
     def _unheard(self) -> set[NodeId]:
-        """The peers that have yet to name their epoch. Not those at whose address another process
-        answers (``displaced``)."""
+        """The peers that have yet to name their epoch.
+
+        A peer is left out if its address is unconfirmed, or if another process answers at that
+        address (``displaced``).
+        """
         state = self._state
         unconfirmed = self._remembered.unconfirmed
         members = addresses_of(state.ring.topology)
@@ -138,18 +150,22 @@ class RecordCheck:
 
     def address_of_copy(self) -> str:
         """Where another process may run as this member; empty if there is no address to ask."""
-        # While any address is unconfirmed, this one may belong to the ring that the directory was
-        # copied from, and must not be called under this member's id. For the same reason, a peer
-        # sends a placeholder for an address that it has not confirmed (``is_withheld``).
+        # While any address is unconfirmed, the address of the copy may belong to the ring that the
+        # directory was copied from, and must not be called under this member's id. For the same
+        # reason, a peer sends a placeholder for an address that it has not confirmed
+        # (``is_withheld``).
         if self._remembered.unconfirmed or is_withheld(self._elsewhere):
             return ""
         is_searching = self._state.clock.monotonic() < self._search_ends
         return self._elsewhere if is_searching or self.why_superseded() else ""
 
     def on_copy_met(self) -> None:
-        """This member has reached its copy. ``verdicts.py`` decides between the two from now on,
-        unless this one has stopped already. So stop the timer that leads to being passed over, and
-        extend the search, which keeps the link to the copy open."""
+        """Note that this member has reached its copy.
+
+        From now on, ``verdicts.py`` decides which of the two processes stays, unless this member
+        has stopped already. So stop the timer after which this member would count as passed over.
+        Also extend the search for the copy, which keeps the link to the copy open.
+        """
         self._unanswered_since = inf
         self._search_ends = self._state.clock.monotonic() + SEARCH_SECONDS
 
@@ -165,8 +181,7 @@ class RecordCheck:
         return [] if message.epoch in (0, self._state.ring.epoch) else [self._ask(peer)]
 
     def on_record(self, record: RingRecord) -> bool:
-        """Note a record that an anonymous request has got. Returns whether it has news of a
-        copy."""
+        """Note an anonymously fetched record. Returns whether it has news of a copy."""
         state = self._state
         mine = state.ring.topology
         if mine is None or mine.cluster_id != record.cluster_id:
@@ -182,8 +197,9 @@ class RecordCheck:
         self._search_ends = now + SEARCH_SECONDS
         if record.epoch < mine.epoch and not self._is_answered_under_own_id:
             self._unanswered_since = min(self._unanswered_since, now)
-            # Half of the pause between two questions: a prompt answer to the first is too early to
-            # count, and the answer to the second is not.
+            # The threshold is half of the pause between two anonymous questions. So a prompt answer
+            # to the first question does not make this member count as passed over, but the answer
+            # to the second question does.
             self._is_passed_over |= now >= self._unanswered_since + SILENCE_SECONDS / 2
         return True
 
@@ -205,7 +221,8 @@ class RecordCheck:
         # ``Identify`` is the greeting, which ``Identified`` answers. The 0 is its request id.
         effects: list[Effect] = [Send(peer, Identify(0)) for peer in unheard]
         effects += [Send(peer, state.features.topology_request) for peer in ahead[:1]]
-        # Ask the peers that still owe their feature level again: an answer ends being passed over.
+        # Repeat the question for the peers' feature levels, which carries this member's id. After
+        # one answer, this member is no longer passed over.
         effects += state.features.repeat(self._epochs) if self._is_passed_over else []
         missing = self._reach.missing_since
         if self._may_be_passed_over:
@@ -223,7 +240,10 @@ class RecordCheck:
 
 
 def is_own_address(state: NodeState, address: str) -> bool:
-    """Whether this process has this address, or its own record has it there. The address may be
-    ``withheld``: replaced by a placeholder that nobody can call."""
+    """Whether the address is the one at which this process runs, or the one in its ring record.
+
+    The address also matches if it is ``withheld``, which means that it was replaced by a
+    placeholder that nobody can call.
+    """
     known = state.settings.address, state.ring.address_of(state.node_id)
     return address in (*known, *map(withheld, known))

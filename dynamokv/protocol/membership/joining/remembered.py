@@ -1,25 +1,29 @@
 """Remembered addresses: which of the addresses in its directory a member may use.
 
-A directory that starts at another address than it has recorded was either moved or copied, and
-nothing in it says which. The addresses in a copy are those of the original ring. So they are
-*unconfirmed* until the member's own settings lead to them.
+A member may start at another address than its data directory has recorded. The directory was then
+either moved or copied, and nothing in it says which. If it is a copy, the addresses in it belong to
+the original ring. So the member treats those addresses as *unconfirmed* until its own settings lead
+to them.
 
 For example, a staging ring starts from disk images of production, with seeds of its own. Its
 records still name the production addresses. If it connected there, it would join production.
 
-``load`` decides at the start which addresses are unconfirmed. ``Meetings`` then asks at them
-anonymously, and reports what may confirm them: where the seeds lead (``on_seeds``), who has
-answered (``on_answer``) or called (``on_caller``), and that nothing with this member's id runs at
-its old address (``on_original_absent``). Around each new topology, ``Lifecycle`` calls
-``before_adopting``, and stores ``rows`` with it. It connects only to ``usable`` addresses.
+``load`` decides at the start which addresses are unconfirmed. ``Meetings`` then asks anonymously
+who runs at those addresses. It reports the facts that may confirm them: where the seeds lead
+(``on_seeds``), who has answered (``on_answer``), who has called (``on_caller``), and that no
+process with this member's id runs at its old address (``on_original_absent``). ``Lifecycle`` calls
+``before_adopting`` for each new topology, and stores ``rows`` together with that topology.
+``Lifecycle`` connects only to ``usable`` addresses.
 
 Rules:
     - At an unconfirmed address, a member only asks who is there, and does not give its node id
       (``meetings.py``). Otherwise a copy would get the messages for an original that is down.
-    - All addresses are confirmed if a seed is one of them, or was a member's address earlier. The
-      settings then name this ring, even if all its members have moved since.
-    - One address is confirmed if the process there calls this member, or has the same record as a
-      ring that the settings lead to. Copies that have recorded their addresses have another record.
+    - All addresses are confirmed if a seed is one of them, or if a seed was the address of a member
+      earlier. The settings then name this ring, even if all its members have moved since.
+    - A single address is confirmed if the process there calls this member. It is also confirmed if
+      that process has the same ring record as this member, and the member's settings lead to the
+      ring of that record. The original ring fails this test, because the record of a copied ring
+      differs once the copies have recorded their new addresses.
     - A member with ``moves_without_seeds`` has no other way to its ring than the addresses in its
       directory. So the other members' addresses stand in for seeds, once the original is not found
       at the recorded address. That address stays unconfirmed, so an original that answers late
@@ -54,7 +58,7 @@ class RememberedAddresses:
     and ``Meetings`` reports who has answered or called.
 
     Attributes:
-        unconfirmed: those that its settings have not led to.
+        unconfirmed: the addresses that the member's settings have not led to.
         sightings: the processes of its ring that have answered at unconfirmed addresses.
         stand_ins: the addresses that stand in for seeds, once they are confirmed.
     """
@@ -86,7 +90,8 @@ class RememberedAddresses:
         home = members.get(state.node_id, last[0])  # where the directory ran before
         self._has_row = bool(noted)
         self._former_seeds = state.seeds.keys() & words_in(state.reader, row_keys.FORMER_SEEDS_ROW)
-        # The directory is at a new address, and no seed is known to name its ring.
+        # The directory is at a new address, and none of the seeds is known to have been the address
+        # of a member.
         if home != here and not self._former_seeds:
             self.unconfirmed = {home, *members.values(), *successors, *noted} - {here}
             if state.settings.moves_without_seeds and state.node_id in members and not successors:
@@ -178,7 +183,10 @@ class RememberedAddresses:
             self.unconfirmed |= {*new.values()} - {*old.values(), *self._met, here}
 
     def forget_former(self) -> None:
-        """Forget the addresses that are not in the record. Close their links in the same step."""
+        """Forget the unconfirmed addresses that are no longer in the ring record.
+
+        The caller must close the links to those addresses in the same step.
+        """
         self._keep(self.unconfirmed.intersection(addresses_of(self._state.ring.topology).values()))
 
     def rows(self) -> list[Row]:
@@ -190,7 +198,7 @@ class RememberedAddresses:
         return rows
 
     def upkeep(self) -> list[Effect]:
-        """Delete the row once all addresses are confirmed."""
+        """Delete the stored list of unconfirmed addresses once all addresses are confirmed."""
         if self.unconfirmed or not self._has_row:
             return []
         rows = self.rows()

@@ -1,17 +1,18 @@
 """Seeds: the addresses at which a process looks for its ring, and how long it waits for them before
 it founds a ring (``seeker.py``) or serves again (``meetings.py``).
 
-The host of a seed may be a name with several addresses, each of another process: the service of an
-orchestrator. Such a seed stands for all of them. The runtime looks names up, again and again, and
-tells the core with ``SeedResolved``. ``state.seeds`` maps each seed to its present addresses.
+The host of a seed may be a DNS name that resolves to the addresses of several processes, as a
+Kubernetes service does. Such a *shared* seed stands for all those processes. The runtime looks
+names up, again and again, and tells the core with ``SeedResolved``. ``state.seeds`` maps each seed
+to its present addresses.
 
 Rules:
-    - The founder is the process at the lowest address of the lowest seed. Both are compared as
-      text. Seeds are compared as they were configured, and not by their addresses, so that all
-      processes agree on the lowest one even while names are still being looked up.
-    - How many processes a shared name will have is unknown. Started at the same time, each may see
-      only itself, and a name server may list some of them late. Without ``expect_members``, the
-      founder therefore waits until the list has settled.
+    - The founder is the process at the lowest address of the lowest seed. Seeds and addresses are
+      compared as text. Seeds are compared as they were configured, and not by their addresses, so
+      that all processes agree on the lowest one even while names are still being looked up.
+    - How many processes a shared name will have is unknown. If the processes start at the same
+      time, each may see only itself, and a name server may list some of them late. Without
+      ``expect_members``, the founder therefore waits until the list has settled.
     - A slow seed is not an absent one. A connection to another continent takes over a second, so a
       process waits while a name is looked up, a connection is being made, or an answer is due. A
       seed is absent once its connection has failed, or after ``SLOW_SECONDS``.
@@ -28,8 +29,11 @@ CALL_SECONDS: Final = 3.0
 """Time for the members of an existing ring to call a seed that has started."""
 
 RECYCLE_SECONDS: Final = 8.0
-"""Replaces ``CALL_SECONDS`` while a seed is silent: that seed may be the only member, whose worker
-is being replaced."""
+"""The wait that applies instead of ``CALL_SECONDS`` while a seed is silent.
+
+That seed may be the only member of an existing ring, and its web server may just be replacing the
+worker process.
+"""
 
 SETTLE_SECONDS: Final = 5.0
 """How long a single seed, or a name with several addresses, must resolve to the same addresses
@@ -46,13 +50,12 @@ repeated after five seconds, and then the handshakes over any terrestrial link."
 
 
 def in_progress(state: ProcessState, links: Iterable[bytes]) -> list[bytes]:
-    """Those of these links on which an answer may still come: they are up, or being connected."""
+    """The links on which an answer may still come, because they are up or still connecting."""
     return sorted(link for link in links if not state.peers.link_has_failed(link))
 
 
 def addresses(state: ProcessState) -> dict[bytes, str]:
-    """What the seeds stand for now, without this process's own address, by the names of their
-    connections."""
+    """The present addresses of the seeds, except this process's own, by connection name."""
     found = [address for group in state.seeds.values() for address in group]
     return {address.encode(): address for address in found if address != state.settings.address}
 
@@ -71,7 +74,7 @@ def is_only_seed(state: ProcessState) -> bool:
 
 
 def settle_seconds(state: ProcessState, *, some_are_silent: bool) -> float:
-    """How long a founder waits after the last news of its seeds."""
+    """How long a founder waits after it has last learned something new about its seeds."""
     if state.settings.expect_members is not None:
         return 0.0
     if is_only_seed(state) or shared_seed(state):

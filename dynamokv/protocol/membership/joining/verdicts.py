@@ -1,12 +1,13 @@
-"""The decision table for two processes that meet: which ring is the site's, and who gives way.
+"""The decision table for two processes that meet: which one may serve, and which gives way.
 
-A *history* is one sequence of ring records and writes, which some members share. A site gets a
-second history if an empty host founds a ring while the first is out of reach, if a directory is
+A *history* is one sequence of ring records and writes, which some members share. A deployment gets
+a second history if an empty host founds a ring while the first is out of reach, if a directory is
 copied, or if members that a recovery has removed go on by themselves. Histories cannot merge, so of
-two *rivals* only one may serve. Both sides read the same table with the same two introductions, and
-so agree on which.
+two *rivals* only one may serve. Both rivals look up the same two introductions in the same table,
+so they agree on which of them serves.
 
-``tests/protocol/membership/joining/model.py`` searches all short lives of a site with this table.
+``tests/protocol/membership/joining/model.py`` tests this table against all short sequences of
+events in a deployment.
 
 A *site* is one deployment, with one cluster name. An *only member* is the sole member of its ring.
 ``meetings.py`` and ``seeker.py`` call ``meet`` with the ``Introduction`` of their own process,
@@ -23,7 +24,8 @@ A *site* is one deployment, with one cluster name. An *only member* is the sole 
     rejoins              its settings let it *give way*: set its store aside, and join as new
     used_ms, started_ms  when the run before last used the directory; when this run began
 
-Between rivals that are different members, the first of these that differs decides who stays:
+Between rivals that are different members, the first of the following criteria in which they differ
+decides who stays:
 
 1. The higher ``stake``. At equal stakes, a ring with only a ``MINORITY`` never stops another ring.
 2. The earlier founding time. But an only member that does not serve yet is probably a forgotten
@@ -35,13 +37,13 @@ Between two copies of one member, ``_is_original`` decides. The loser stops serv
 
 Rules:
     - The cluster name alone says which site a process belongs to.
-    - Within one ring the higher epoch wins, also if its record no longer names the other member. So
-      a copy of an only member wins if it has admitted others while the original was out of reach.
-      This case cannot be told from a ring that was restored from an image on purpose, and whose
-      lost host then returns: in both, each side has acknowledged writes. The original's store is
-      kept.
+    - Within one ring, the higher epoch wins, even if the newer record no longer names the other
+      member. So a copy of an only member wins against the original, if the copy has admitted other
+      members while the original was out of reach. That case looks exactly like a ring that was
+      restored from a disk image on purpose, and whose lost host then returns. In both cases, each
+      side has acknowledged writes. The original's store is kept.
     - A process gives way permanently only to a rival that serves, or if it has nothing to lose. So
-      two processes whose facts are a moment old never both give way.
+      two processes never both give way, even if each has slightly outdated facts about the other.
     - Of two rings with writes, the older one stays as soon as one of its regions has a quorum,
       however long the younger has run. The younger was founded because the older was out of reach.
     - If two rings that are not provisional both hold writes, an operator has to choose. The weaker
@@ -93,7 +95,10 @@ TABLE: Final[dict[str, tuple[Callable[[Introduction, Introduction], object], Rin
     "a rival to join": (lambda me, other: _may_follow(me, other), FOLLOW),
     "a stronger rival": (lambda me, other: True, STOP),
 }
-"""By what the other process is: how to tell, and the verdict. The first row that applies counts."""
+"""The decision table. The first row that applies gives the verdict.
+
+Each key says what the other process is. Its value has the test for that case, and the verdict.
+"""
 
 
 def meet(me: Introduction, other: Introduction) -> RingVerdict:
@@ -146,7 +151,7 @@ def _outranks(other: Introduction, me: Introduction) -> bool:
         return _is_original(other, me)
     if other.stake != me.stake:
         return other.stake > me.stake
-    # A ring without a majority may be the last disk of one that was given up.
+    # A ring without a majority may be only the last disk of a ring that was given up.
     if other.reach == Reach.MINORITY or _is_senior(me, other):
         return False
     # Otherwise the incumbent stays, so that a host which starts never stops one that serves.
@@ -162,8 +167,11 @@ def _copy_rank(copy: Introduction) -> tuple[object, ...]:
 
 
 def _is_senior(other: Introduction, me: Introduction) -> bool:
-    """Whether the ring of the first argument stays because it is older. An only member that starts
-    beside an established ring does not: it is probably a forgotten disk, and is refused."""
+    """Whether the ring of ``other`` wins because it is older.
+
+    There is one exception. An only member that starts beside an established ring does not win by
+    age, because it probably runs from a forgotten disk.
+    """
     is_forgotten = other.size == 1 and other.reach != Reach.SERVING and not me.is_provisional
     return founded_ms(other.ring) < founded_ms(me.ring) and not is_forgotten
 
@@ -176,14 +184,17 @@ def _is_mistake(me: Introduction, other: Introduction) -> bool:
 def _is_original(other: Introduction, me: Introduction) -> bool:
     """Whether the other of two processes with one node id is the true member.
 
-    If the ring has other members, the order is ``reach``, ``is_home``, the epoch, and the earlier
-    start. Of two copies of an only member, the one that started first stays. But the second stays
-    if its directory was used later, and is no snapshot of the first: either only the second is at
-    home, or its directory was last used before the first started. At equal times of use, the one at
-    home stays, unless the first already serves.
+    If the ring has other members, these facts decide, in this order: ``reach``, ``is_home``, the
+    higher epoch, and the earlier start.
+
+    Of two copies of an only member, the copy that started first normally stays. The copy that
+    started second stays instead if its directory was used later, and cannot be a snapshot of the
+    running first copy. A snapshot is ruled out if only the second copy is at home, or if its
+    directory was last used before the first copy started. If both directories were last used at the
+    same time, the copy that is at home stays, unless the first copy already serves.
     """
     if _is_outgrown(other, by=me) or _is_outgrown(me, by=other):
-        # The one from before the ring grew may serve, but no other member counts on it.
+        # The copy from before the ring grew may still be serving, but no other member counts on it.
         return other.size > 1
     if other.size > 1 or me.size > 1:
         # Other members hold the writes, so it only matters which process they count on.
@@ -191,12 +202,14 @@ def _is_original(other: Introduction, me: Introduction) -> bool:
     # Both are only members.
     first, second = sorted((other, me), key=lambda p: (p.started_ms, p.run))
     only_second_is_home = second.is_home and not first.is_home
-    # After a crash, the time of use is some seconds early, so a snapshot may have the same. Then
-    # only the address tells the original, unless the first may have taken writes since.
+    # After a crash, ``used_ms`` is some seconds too early, so the original and a snapshot of it may
+    # have the same value. The copy that is at home then counts as the original, unless the first
+    # copy serves, and so may have taken writes since.
     wins_tie = only_second_is_home and first.reach != Reach.SERVING
     is_later = second.used_ms > first.used_ms or (second.used_ms == first.used_ms and wins_tie)
-    # A later state of the directory is a snapshot of the first, unless that state is from before
-    # the first began, or the first is the one that came from elsewhere.
+    # A directory that was used later is assumed to be a snapshot of the running first copy. That is
+    # ruled out if the directory was last used before the first copy started, or if only the first
+    # copy is away from its recorded address.
     is_no_snapshot = only_second_is_home or second.used_ms < first.started_ms
     return other is (second if is_later and is_no_snapshot else first)
 

@@ -9,17 +9,19 @@ either stops permanently (``for_good``), or returns with its disk. It stops *on 
 assumes that its host ends, although the web server may only be replacing its worker process. A
 notice is *urgent* if there is no time left to copy the member's partitions to new owners.
 
-The leader plans moves by the summary, ``presence``. This is soft state, and not part of the ring
-record. Every member keeps it, so that a new leader can go on at once.
+``presence`` summarizes the notices, and the leader plans its moves by that summary. The summary is
+soft state, and not part of the ring record. Every member keeps it, so that a new leader can go on
+at once.
 
 Rules:
     - A notice ends when its sender returns, or runs on without repeating it. Otherwise a member
       that has restarted would never get partitions again.
-    - The notice of a member that is down stays, and is urgent: that member was killed.
+    - If a member goes down after a notice, its notice does not expire, and counts as urgent. The
+      member was probably killed before its hand-over had ended.
     - A member that has closed without a notice is probably restarting, and is awaited for some
-      seconds. So is one that has not been reached yet. One that has crashed is awaited for one
-      second.
-    - The host of a member that stops on a guess may come back, also as a new member.
+      seconds. So is a member that has not been reached yet. A member that has crashed is awaited
+      for one second.
+    - If a member stops on a guess, its host may come back, possibly as a new member.
 """
 
 from __future__ import annotations
@@ -73,13 +75,15 @@ class Attendance:
             self._guessed_at[member] = now
 
     def may_come_back(self) -> set[NodeId]:
-        """The members, also former ones, that have just been stopping on a guess."""
+        """The present or former members that have lately announced a stop on a guess."""
         since = self._clock.monotonic() - REJOIN_SECONDS
         return {member for member, at in self._guessed_at.items() if at > since}
 
     def on_peer_down(self, member: NodeId) -> None:
-        """Its connection broke. It is in ``peers.stopping`` if it has announced a clean
-        shutdown."""
+        """Note that a member's connection broke, and await the member for a while.
+
+        The member is in ``peers.stopping`` if it has announced a clean shutdown.
+        """
         # After a crash, it is awaited for ``JOINT_SECONDS``, which is one second.
         seconds = RESTART_SECONDS if member in self._peers.stopping else limits.JOINT_SECONDS
         if self._ring.is_member(member):
@@ -92,15 +96,16 @@ class Attendance:
         return any(at >= since for at in self._crashed_at.values())
 
     def on_return(self, member: NodeId) -> list[Effect]:
-        """It is up again."""
+        """Note that a member is up again."""
         self._crashed_at.pop(member, None)
-        # Only a member that was awaited had gone. Any other may still be about to stop.
+        # Drop the notice only if the member was awaited, which shows that it had really gone. Any
+        # other member may still be about to stop.
         if self._awaited_until.pop(member, None) is not None:
             self._notices.pop(member, None)
         return []
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
-        """Await the members that are new to this one, and forget former ones."""
+        """Begin to await the members that are down and not awaited yet. Forget former members."""
         until = self._clock.monotonic() + RESTART_SECONDS
         down = [member for member in self._ring.member_ids if member not in self._peers.up]
         self._awaited_until = {member: self._awaited_until.get(member, until) for member in down}

@@ -11,10 +11,12 @@ memory counts as lost. For that it opens a link to the address with the prefix `
 transport reports such a link as up when the host there *refuses* connections.
 
 Rules:
-    - A member has ended if it said goodbye, or if another process answers at its address. But a
-      process that knows a newer topology proves that the ring goes on elsewhere.
-    - It has probably ended if its host refuses connections at its address. That counts only soon
-      after the link broke. Later, the member may have handed the ring to others before it ended.
+    - A member has ended if it said goodbye, or if another process answers at its address. But if
+      that process knows a newer topology, its answer does not count, because it shows that the ring
+      goes on elsewhere.
+    - A member has probably ended if its host refuses connections at its address. A refusal counts
+      only soon after the link broke. A later refusal proves too little, because meanwhile the
+      member may have handed the ring over to other members, which still serve.
     - A firewall that rejects connections looks the same. So a refusal is *confirmed*, and allows
       giving up data, only when as many new processes have asked for a place as members have ended.
     - Any evidence is confirmed only after a moment, because a new process may be about to join the
@@ -36,7 +38,10 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import VACANT, Identified
 
 CONFIRM_SECONDS: Final = 2.0
-"""Age at which evidence is confirmed. The process at a member's address is asked every second."""
+"""How old evidence must be to count as confirmed.
+
+That leaves time to ask again, because the process at a member's address is asked every second.
+"""
 
 
 class _Newcomer(NamedTuple):
@@ -57,7 +62,7 @@ class Departures:
         self._linked_at: dict[NodeId, float] = {}  # when each member in memory last had a link
         self._proved_at: dict[NodeId, float] = {}  # since when its end is proved
         self._refused: set[NodeId] = set()  # those whose hosts refuse connections
-        # By the name of the link that watches its address.
+        # The members whose addresses are watched, by the name of the watching link.
         self._watched: dict[bytes, NodeId] = {}
         self._newcomers: dict[str, _Newcomer] = {}  # by address
 
@@ -70,7 +75,8 @@ class Departures:
         ended = self.ended()
         before = self._clock.monotonic() - CONFIRM_SECONDS
         since = min((self._linked_at[member] for member in ended), default=math.inf)
-        # The new processes that have asked since the first of these links broke, and not just now.
+        # Count the new processes that have asked for a place since the first of these members lost
+        # its link, and at least ``CONFIRM_SECONDS`` ago.
         successors = sum(since <= asked <= before for _, asked in self._newcomers.values())
         if successors >= len(ended):
             return ended
@@ -90,7 +96,7 @@ class Departures:
             self._refused.discard(member)
 
     def on_link_up(self, link: bytes) -> None:
-        """A link works. If it watches the address of a member, nothing listens there."""
+        """Note a link that is up. For a ``VACANT`` link, that means that nothing listens there."""
         if link in self._watched:
             self._refused.add(self._watched[link])
 

@@ -2,8 +2,8 @@
 
 A *lost* member is one that the ring has given up. An acknowledged write is on W of a partition's N
 owners, so any N - W + 1 of them have all such writes together. With fewer, a removal is refused,
-and a recovery goes on with what is left if the operator accepts the loss. These are pure functions
-of the record, whose ``region_of`` has all members as its keys.
+and a recovery goes on with what is left if the operator accepts the loss. The functions here only
+compute with a ring record. They use the keys of ``record.region_of`` as the set of all members.
 """
 
 from __future__ import annotations
@@ -45,9 +45,11 @@ def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
 
 
 def shrinks_to_lost(record: RingRecord, partition: int) -> bool:
-    """Whether a partition is moving to fewer owners in some region, and one of those next owners is
-    lost. Such a move must not go on: the present owners can spare this member, but the fewer ones
-    may not."""
+    """Whether a partition is moving to fewer owners in some region, one of whom is lost.
+
+    Such a move must not go on. The present owners may have a quorum without the lost member, while
+    the smaller group of next owners has none.
+    """
     move = record.moves[partition]
     owners = record.owners[partition]
     if move is None or (len(move.next_owners) >= len(owners) and not record.regions):
@@ -101,13 +103,14 @@ def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
 def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord:
     """The record in which these partitions go on without their lost owners.
 
-    Each gets the first of these that is not empty: its remaining owners, its remaining next owners,
-    or any members. In a joint move, the next owners have acknowledged writes too, so they stay
-    beside the owners, even if that makes more than ``n``: any of them may have the last copy of a
-    write. They all compare their copies, and later moves bring their number to ``n``.
+    A partition keeps its remaining owners. If none is left, it goes to the remaining *next owners*,
+    to which it was moving. If none of those is left either, it goes to any members. In the joint
+    phase of a move, the next owners have acknowledged writes too, and any of them may have the last
+    copy of a write. So they stay beside the owners, even if that makes more than ``n``. All these
+    owners compare their copies, and later moves bring their number to ``n``.
 
     After such a loss, indexes may lack entries, and feeds may lack changes. ``next_era`` raises
-    each bucket's fencing token, which marks them as outdated.
+    each bucket's fencing token, which marks the bucket's indexes and feeds as outdated.
     """
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners = list(record.owners)
@@ -120,8 +123,9 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         groups = ([*dict.fromkeys(owners[partition] + counted)], next_owners)
         remaining = ([owner for owner in group if owner in left] for group in groups)
         holders = next(filter(None, remaining), None)
-        # Members that hold data all stay, up to the most that a record allows in a region. Empty
-        # copies go to ``safe_n`` members only: the planner knows better where extra ones belong.
+        # All members that hold data stay owners, up to the most that a record allows in a region.
+        # If no member holds data, the partition starts empty on only ``safe_n`` members. The
+        # planner adds any further copies later, because it places them better.
         most = record.owners_max if holders else record.safe_n
         parts = record.by_region(holders or left).values()
         owners[partition] = sum([it[:most] for it in parts], ())

@@ -1,4 +1,6 @@
-"""Dropping a region: all its members leave in one record, and ordinary moves take its copies away.
+"""Dropping a region: one change of the ring record marks the region's members as leaving.
+
+Ordinary moves of partitions then remove the region's copies.
 
 A region is a datacenter with ``n`` copies of each key. Its members cannot leave one by one, because
 the remaining ones would have to take over all copies of the region. ``Manager`` passes the
@@ -6,24 +8,26 @@ operator's call to ``begin``, at a member of another region. That member sends `
 leader, which has the region's members marked as leaving. With ``accept_loss``, the caller agrees to
 lose the writes that only this region has.
 
-Of the leader's answers only a refusal counts, because success shows in the record. A call ends as
-``done``, as ``refused``, as ``not_here``, which sends a client to another member, or as
-``undecided``, which has the caller repeat it.
+The leader's answer matters only if it is a refusal, because success is visible in the ring record.
+A call ends with one of four replies: ``done``, ``refused``, ``not_here`` or ``undecided``.
+``not_here`` sends a client to another member, and ``undecided`` makes the caller repeat the call.
 
 Rules:
-    - The owners that stay compare their copies with those of the region before a move settles. So
-      they get the writes that only it has acknowledged, and the region has to be reachable.
+    - The owners that stay compare their copies with those of the region before a move settles. In
+      that way they get the writes that only the dropped region has acknowledged. So the region has
+      to be reachable.
     - A region that is lost is given up by a recovery of all its members, if the caller accepts the
-      loss of those writes. It must not answer any more.
+      loss of those writes. No member of the region may answer any more.
     - A region that was lost just before such a call still counts as up, and an orderly drop would
-      wait for it forever. So the call looks once more, after ``NOTICE_SECONDS``. If the region is
-      silent then, the call becomes a recovery. A network cut that begins later does not have that
-      effect, because it is not the loss that the caller has accepted.
-    - The members of a lost region are noticed one by one. So if most of them have just gone down,
-      such a call is repeated. It is refused only if the other members are still up after
-      ``NOTICE_SECONDS``.
-    - A call ends when the record has no member of the region. Until they are leaving, the request
-      is repeated to whichever member leads.
+      wait for it forever. So a call with ``accept_loss`` checks the region once more, after
+      ``NOTICE_SECONDS``. If the region is silent then, the call becomes a recovery. A network cut
+      that begins later does not have that effect, because it is not the loss that the caller has
+      accepted.
+    - When a region is lost, its members are found to be down one by one. So if most of them have
+      just gone down, the caller is told to repeat a call with ``accept_loss``. The call is refused
+      only if the region's other members are still up after ``NOTICE_SECONDS``.
+    - A call ends when the record has no member of the region. Until the region's members are marked
+      as leaving, the request is repeated to whichever member leads.
 """
 
 from __future__ import annotations
@@ -49,7 +53,7 @@ NOTICE_SECONDS: Final = 10.0
 
 
 class RegionDrops:
-    """The calls of one member that drop regions.
+    """The calls to drop a region that are waiting at this member.
 
     Args:
         recover: begins a recovery, which removes lost members without copying from them.
@@ -150,7 +154,7 @@ class RegionDrops:
         return []
 
     def forget(self, origin: Origin) -> None:
-        """Drop a call. If its members are leaving already, they go on."""
+        """Forget a call. Members that are already marked as leaving still leave."""
         self._rechecks.pop(origin, None)
         self._waiting.cancel(origin)
 

@@ -5,11 +5,12 @@ vector clocks. The clean-shutdown record proves that nothing was lost. It lets t
 its store, and keep its actor id.
 
 The node first drains its requests (``coordinator/request_drain.py``), and then calls ``begin``.
-When the write of ``begin`` has ended, the event ``WriteCleanShutdown`` has the record written.
+``begin`` starts one more write. When that write has ended, the event ``WriteCleanShutdown`` makes
+the node write the clean-shutdown record.
 
 Rules:
-    - The node accepts no request, record or answer any more. Anything accepted now might not be
-      written, while the next run continues under the same actor id.
+    - The node accepts no request, ring record or answer any more. Anything accepted now might not
+      be written, while the next run continues under the same actor id.
     - Requests that are refused get an answer, so that their senders ask another owner.
     - A member in memory, which has no data directory, tells the others that its data is gone.
     - No background work starts, because the clean-shutdown record describes the store's content.
@@ -34,11 +35,12 @@ from dynamokv.wire import messages as m
 
 
 def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
-    """Start the shutdown. Its write returns when every earlier one has succeeded or failed."""
+    """Start the shutdown, with a write that ends only after all earlier writes have ended."""
     state.health.on_closing()  # from now on, nothing new is accepted
     effects = [effect for part in mechanisms for effect in part.close()] + _farewell(state)
-    # Hints are lost with a member in memory. ``refusal`` is set if it is out of its ring, and was
-    # checked for undelivered writes then, or if a rival outranks it.
+    # A member in memory loses its hints when it ends, so warn of them. But do not warn if
+    # ``refusal`` is set. In that case, either the member is out of its ring, and was checked for
+    # undelivered writes at that time, or it has lost a split brain against another ring.
     if not (state.settings.durable or state.health.refusal or state.hints.is_empty):
         effects += warn_of_undelivered(state)
     rows = state.reader.stage([topology_row(state.ring.topology)] if state.ring.topology else [])
@@ -47,8 +49,11 @@ def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
 
 
 def _farewell(state: NodeState) -> list[Effect]:
-    """A member in memory asks the leader to mark it as lost. If it is the only voter, no record can
-    be chosen after it. So it announces the next record itself, in which the others vote."""
+    """If this member is in memory, ask the leader to mark it as lost.
+
+    If it is the only voter, nobody could choose a ring record after it has gone. So it announces
+    the next record itself, in which the other members are the voters.
+    """
     topology = state.ring.topology
     me = state.node_id
     others = state.member_ids_up() - {me}
