@@ -4,7 +4,7 @@ rate limit for background work.
 ``load_control`` holds the parts together:
 
 - ``admission`` bounds the requests in flight.
-- ``large_records`` bounds the stored records that they hold.
+- ``large_records`` bounds the memory that those requests use for records read from the store.
 - ``memory`` refuses new data while the memory or the disk is full.
 - ``credit`` bounds the unanswered messages at each peer.
 - ``queue_delay`` finds requests that expired in a queue.

@@ -8,10 +8,10 @@ This module counts every request that this process coordinates or forwards, whet
 a client or another member sent it. A request's size is that of its keys, values and answers. Two
 kinds of work are not counted here:
 
-- work for other coordinators, which their credit bounds (``credit.py``)
+- work for other coordinators, which is bounded by those coordinators' credit (``credit.py``)
 - background work, which has its own tables and rate (``background_rate.py``)
 
-The table of pending requests asks ``refusal`` before it starts one. It then calls ``enter``,
+The table of pending requests asks ``refusal`` before it starts a request. It then calls ``enter``,
 ``grow`` for each answer, and ``leave`` at the end.
 
 Rules:
@@ -20,10 +20,10 @@ Rules:
       own bound, and are dropped first when memory is short.
     - A read reserves the bytes that recent reads needed, because its answers cannot be refused
       later.
-    - If nothing else is in flight, a request is admitted whatever its size. Otherwise it could
-      never run.
+    - If nothing else is in flight, a request is admitted whatever its size. Otherwise a request
+      that is larger than the limit could never run.
     - A request at ``ONE`` may exceed the limits by an eighth. It needs no other owner, and must not
-      be refused because requests that wait for absent ones have taken all places.
+      be refused because requests that wait for absent owners have taken all places.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Refusal(NamedTuple):
 BEHIND: Final = Refusal(
     "overloaded_queue", "incoming requests wait too long in this member's queue"
 )
-"""For requests of other processes, while this node cannot keep up (``queue_delay.py``)."""
+"""The refusal for other processes' requests while this node cannot keep up (``queue_delay.py``)."""
 
 
 _Held: TypeAlias = tuple[float, bool, int, int, int]
@@ -61,7 +61,7 @@ class Admission:
     """The requests in flight of one process.
 
     Attributes:
-        bytes: what all requests hold, including those that only repair.
+        bytes: what all requests hold, including the trailing reads.
         trailing: ids of reads that have their reply and still wait to repair, the oldest first.
     """
 

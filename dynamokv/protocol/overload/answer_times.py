@@ -4,25 +4,27 @@ A member shares its process with an application. While the application computes,
 in milliseconds instead of microseconds. That delay is far too short for the failure detector to
 notice, but it is most of the latency of a read that waits for this member.
 
-Coordinators and clients report the time of each answer to ``answered``. The choice of the owners to
-ask then puts the slow peers (``laggards``) last, like Cassandra's dynamic snitch.
+Coordinators and clients report the time of each answer to ``answered``. When they choose which
+owners to ask, they put the slow peers (``laggards``) last, like Cassandra's dynamic snitch.
 
 Rules:
     - Only answers of the same kind are compared. Reads and writes of replicas, and gets and puts of
       coordinators, each have their own usual time: the lower quartile of the recent answers of all
       peers. Failures are not measured, so a peer cannot seem fast by refusing.
-    - Time on the network does not count as lag. A far peer's round trip, its *distance*, is taken
-      off each time, and so is what a coordinator may have waited for far owners.
+    - Time on the network does not count as lag. A far peer's round trip, its *distance*, is
+      subtracted from each of its answer times. If the peer is a coordinator, the time that it may
+      have waited for far owners is subtracted too.
     - Distances are measured by probes (``round_trips.py``). A quick answer is passed on to that
       module, because it shows that a slow probe was delayed by a queue, and not by a longer route.
     - An answer that takes clearly longer than usual is late. A peer's *lag* is the moving average
-      of what its late answers took beyond the usual time. Each timely answer halves it, until it is
-      dropped.
+      of what its late answers took beyond the usual time. Each timely answer halves the lag, and a
+      negligible lag is dropped.
     - Peers without a lag are equal, and so are peers with similar lags. Reads rotate over equal
       peers, so that the fastest one does not get the load of all.
-    - If most owners of a key lag by much, the ring is overloaded, and they are equal too. Otherwise
-      all callers would rush to the one that was quickest a moment ago, and double its queue.
-    - Writes go to all owners, so they keep the lags current. Without them, a lag expires, and the
+    - If most owners of a key have a large lag, the ring is overloaded, and all owners of the key
+      count as equal. Otherwise all callers would rush to the owner that was quickest a moment ago,
+      and double its queue.
+    - Writes go to all owners, so they keep the lags current. Without writes, a lag expires, and the
       next read measures the peer again.
     - The calling threads of a client record their answers too, without a lock. A race may lose a
       measurement, but must not raise.
@@ -40,36 +42,49 @@ from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 
 SAMPLES: Final = 512
-"""Answer times from which the percentiles are taken: 25 of them lie above the 95th, which hedging
-uses."""
+"""How many answer times the percentiles are computed from.
+
+About 25 of them lie above the 95th percentile, which hedging uses.
+"""
 
 FIRST_SAMPLES: Final = 8
 RECOMPUTE_SAMPLES: Final = 64
-"""Answers before the percentiles are first computed, and between two computations at most."""
+"""The percentiles are first computed after ``FIRST_SAMPLES`` answers.
+
+After that, at most ``RECOMPUTE_SAMPLES`` answers lie between two computations.
+"""
 
 MARGIN_SECONDS: Final = 0.0005
-"""Smaller differences come from the scheduler. A peer that waits for the GIL loses a millisecond or
-more."""
+"""Differences in answer time below this margin are ignored, as noise from the scheduler.
+
+A peer that waits for the GIL loses a millisecond or more, and so is noticed.
+"""
 
 LATE_FACTOR: Final = 1.25
 OUTLIER_FACTOR: Final = 2
-"""An answer is late, or an outlier, after this multiple of the usual time, plus the margin. Asking
-another peer first costs nothing, so a small delay is reason enough. A hedge costs a second read."""
+"""The multiples of the usual time, plus the margin, after which an answer is late or an outlier.
+
+A late answer only makes readers prefer another peer. That costs nothing, so the factor is small. An
+outlier causes a hedge, which costs a second read, so that factor is larger.
+"""
 
 QUEUEING_SECONDS: Final = 0.02
-"""A lag above this comes from a queue. Waiting for the GIL takes a few milliseconds."""
+"""A lag above this means that the peer has a queue. A wait for the GIL would be shorter."""
 
 LAG_LIFETIMES: Final = 200
 LAG_SECONDS_MAX: Final = 2.0
-"""A peer's lag expires after this multiple of itself, or after these seconds at most. So a caller
-spends about 0.5 % of its time on finding out that a peer is still slow."""
+"""A lag expires after ``LAG_LIFETIMES`` times its length, or ``LAG_SECONDS_MAX`` at most.
+
+For example, a lag of 5 ms expires after one second, and the next read tries the peer again. So a
+caller spends about 0.5 % of its time on finding out that a peer is still slow.
+"""
 
 
 class RecentAnswers:
     """The times of the recent answers of one kind, from all peers.
 
     Attributes:
-        usual: their lower quartile, which holds even if most peers are slow.
+        usual: the lower quartile of the times, which stays low even if most peers are slow.
         late: seconds after which an answer adds to its peer's lag.
         outlier: seconds after which a read of a lagging peer is hedged. ``load_control.py`` and
             ``coordinator/routing.py`` use it.
@@ -138,7 +153,8 @@ class AnswerTimes:
         self.heard_at[peer] = now
         if peer in self._round_trips.rising:
             # The peer's latest probes were slow, and a few more would raise its distance. If this
-            # answer is clearly quicker, they only met a queue, and ``refute_rise`` drops them.
+            # answer is clearly quicker, those probes were only delayed by a queue, and
+            # ``refute_rise`` drops them.
             self._round_trips.refute_rise(peer, seconds)
         if self._round_trips.distances:
             # Take off the peer's distance.
@@ -163,9 +179,12 @@ class AnswerTimes:
     def laggards(
         self, peers: Iterable[NodeId], now: float, tolerance: float = 0.0
     ) -> dict[NodeId, float]:
-        """Those of the peers that lag over twice as much as the best of them, plus ``tolerance``
-        seconds, each with its lag. The routing of puts passes a tolerance: it leaves a key's first
-        owner only for a clear gain, because puts at two coordinators may become siblings."""
+        """The peers that lag clearly more than the quickest of these peers, each with its lag.
+
+        A peer is returned if its lag exceeds twice the smallest lag plus ``tolerance`` seconds. The
+        routing of puts passes a tolerance, so that a put avoids the key's first owner only for a
+        clear gain. The reason is that puts at two different coordinators may become siblings.
+        """
         current = {}
         queueing = 0
         for peer in peers:

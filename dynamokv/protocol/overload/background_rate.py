@@ -11,30 +11,31 @@ more than its bytes, because reading, merging and writing it takes time whatever
 
 The latencies of the foreground come to ``answered``. Twice a second, ``tick`` decides on the rate.
 It lowers the rate if the foreground was *hindered*, that is, slower than usual, or if a peer has
-sent a notice that its own was. Otherwise it raises the rate. The rate is kept as ``share``: a
-multiple of the *base rate*, which is the configured limit or else a default.
+sent a notice that the peer's foreground was hindered. Otherwise it raises the rate. The rate is
+kept as ``share``: a multiple of the *base rate*, which is the configured limit or else a default.
 
 Rules:
     - The rate halves at each decision while requests take longer than usual, or the event loop is
-      late. Otherwise it grows, the faster the longer nothing was hindered, as in CUBIC (RFC 9438).
-      So it stays near the rate that last did harm, and still finds an idle machine's within a
-      second or two.
+      late. Otherwise it grows, and the growth speeds up the longer nothing has been hindered, as in
+      CUBIC (RFC 9438). So after a decrease, the rate stays for a while near the rate that last did
+      harm. Yet on an idle machine, it reaches full speed within a second or two.
     - Only a configured limit bounds the rate of an idle node. The hand-over of a leaving member may
       exceed a low limit, because what it has not copied by its deadline is lost.
     - Above the base rate, the next rate is computed from what was really used, and not from what
       was allowed (RFC 7661). Otherwise a busy node would begin its next repair at a rate that was
       never tried, and halving it would change nothing.
-    - While background work may be the cause of a high latency, that latency does not count as the
-      usual one. Otherwise a long transfer would raise its own limit.
+    - While background work may be the cause of a high latency, that latency does not count towards
+      the usual latency. Otherwise the delay that a long transfer causes would come to look normal,
+      and the transfer would speed up further.
     - Requests that took as long as a distant member needs to answer are ignored, because they say
       nothing about the load. Otherwise a region that is added, or is back after a cut, would lower
       the rate to its floor.
-    - The bucket's size, and the work of one step (``part_of``), shrink with the rate. Otherwise
-      requests would be held up less often, but as long as before.
+    - The bucket's size, and the work of one step (``part_of``), shrink with the rate. Otherwise a
+      lower rate would hold up requests less often, but each delay would be as long as before.
     - The rate never falls below a floor. Otherwise a ring that is always busy would never repair
       itself. The floor depends on how urgent the work is (``Pace``).
-    - A peer's notice that arrives just after a decrease is about the time before it, and does not
-      lower the rate again.
+    - A peer's notice that arrives just after a decrease describes the time before that decrease,
+      and so does not lower the rate again.
     - Tasks that must wait are served in the order in which they came. Otherwise the task that asks
       most often would take the whole rate.
     - A read repair is not retried, so it cannot queue. While other tasks queue, read repairs
@@ -67,41 +68,54 @@ LAG_SECONDS: Final = 0.05
 """An event loop that is late by this much counts as hindered, whatever the cause."""
 
 LASTING_LAG_SECONDS: Final = 0.015
-"""The same for two decisions in a row, while background work exceeds the base rate. Work that fills
-the loop delays each callback of the application by about this much."""
+"""A smaller lag of the event loop that counts as hindered if it lasts for two decisions.
+
+This applies only while background work exceeds the base rate. Background work that keeps the loop
+busy delays each callback of the application by about this much.
+"""
 
 DISTANT_ROUND_TRIPS: Final = 4
-"""No request needs more round trips to the farthest member, unless it waits somewhere."""
+"""The most round trips to the farthest member that a request needs if it waits in no queue."""
 
 USUAL_RISE_DECISIONS: Final = 64
 """The number of decisions over which the usual latency follows a lasting increase: half a
 minute."""
 
 USUAL_FALL_DECISIONS: Final = 4
-"""The same for a decrease. It is shorter, because low latency shows what the foreground can
-have."""
+"""The number of decisions over which the usual latency follows a decrease.
+
+The number is small, because a low latency proves at once that the foreground can be that fast.
+"""
 
 TURN_SECONDS: Final = 0.5
 """How late a queued task may ask again before it loses its turn."""
 
 REPAIR_SHARE: Final = 1 / 4
-"""The share of read repairs while other tasks queue. Hints, transfers and anti-entropy have as much
-each when all of them are active."""
+"""The share of the rate that read repairs get while other tasks queue.
+
+Hints, transfers and anti-entropy get the same share each when all of them are active.
+"""
 
 GROWTH: Final = 1 / 8
 """The rate grows by this part of itself for each decision since it was last lowered."""
 
 GROWTH_MAX: Final = 4.0
-"""The largest growth factor of one decision. A member that serves requests also grows to at most
-this multiple of the rate that it has used."""
+"""The largest factor by which one decision raises the rate.
+
+On a member that serves requests, the new rate is also at most this multiple of the rate that was
+really used.
+"""
 
 STREAMING_FLOOR: Final = 1 / 2
-"""The floor of a node that receives streams, as a share of the default base rate. Processes of low
-priority do most of their work. At the patient floor, noise in the latency would stall a join."""
+"""The lowest rate of a node that receives partitions as streams, as a share of the default rate.
+
+This floor can be high, because processes of low priority do most of the work of a stream. With the
+ordinary floor of ``Pace.PATIENT``, noise in the latency would stall a join.
+"""
 
 SHARE_MAX: Final = 256.0
 """Without a limit, the rate ends at this multiple of the base rate: 4 GiB/s, which no member
-reaches. It keeps the rate a number that metrics can show."""
+reaches. The bound only keeps the rate finite, so that metrics can show it."""
 
 
 class Pace(Enum):
@@ -121,8 +135,9 @@ class BackgroundRate:
     """The background rate of one node.
 
     Args:
-        limit: in bytes per second. It is also the base rate. With None, that is
-            ``limits.BACKGROUND_BYTES_PER_SECOND``, and the rate may exceed it.
+        limit: the highest rate in bytes per second, which is also the base rate. With None, the
+            base rate is ``limits.BACKGROUND_BYTES_PER_SECOND``, and the rate may exceed the base
+            rate.
 
     Attributes:
         share: the rate now, as a multiple of the base rate.
@@ -171,14 +186,15 @@ class BackgroundRate:
 
     @property
     def floor(self) -> float:
-        """The share that is left under any load."""
+        """The lowest value of ``share``, which background work keeps under any load."""
         if self.is_streaming and self.pace is Pace.PATIENT:
             default = limits.BACKGROUND_BYTES_PER_SECOND / self._base_rate
             return max(limits.BACKGROUND_FLOOR / 4, STREAMING_FLOOR * min(1.0, default))
         if self.pace is Pace.PATIENT:
             return limits.BACKGROUND_FLOOR / 4  # Several members copy at once, so floors add up.
         if self.pace is Pace.URGENT:
-            # A fixed number of bytes per second, which only a deadline lets exceed the base rate.
+            # This floor is a fixed number of bytes per second. It may exceed the base rate only if
+            # a leaving member has a deadline.
             restoring = limits.RESTORING_BYTES_PER_SECOND / self._base_rate
             allowed = restoring if self.has_deadline else min(1.0, restoring)
             return max(limits.BACKGROUND_FLOOR, allowed)
@@ -186,15 +202,20 @@ class BackgroundRate:
 
     @property
     def due(self) -> float:
-        """When ``tick`` has to be called, in monotonic seconds: punctually while a move may hinder
-        this node's requests. Otherwise the ticks of other work are often enough."""
+        """When ``tick`` has to be called, in monotonic seconds.
+
+        There is a deadline only while a move of partitions may hinder this node's requests. At
+        other times, the ticks that other work causes are frequent enough.
+        """
         if self._decided_at is None or self.pace is Pace.USUAL or not self._is_serving:
             return math.inf
         return self._decided_at + DECISION_SECONDS
 
     def part_of(self, count: int) -> int:
-        """Scale down a number of rows or pages, which suits the base rate, to the current rate. The
-        result is between 1 and ``count``."""
+        """Scale a number of rows or pages down to the current rate.
+
+        ``count`` is the number that suits the base rate. The result is between 1 and ``count``.
+        """
         return max(1, round(count * min(1.0, self.share)))
 
     def slow_start(self) -> None:
@@ -217,7 +238,7 @@ class BackgroundRate:
             self._distant_count += 1
 
     def set_distances(self, seconds: Collection[float]) -> None:
-        """These are the round trips to the members that are not near."""
+        """Set the round-trip times to the distant members."""
         self._distant_from = min(seconds, default=math.inf)
         self._distant_until = DISTANT_ROUND_TRIPS * max(seconds, default=math.inf)
 
@@ -267,8 +288,11 @@ class BackgroundRate:
         return count + self._count, seconds + self._total
 
     def _requests_are_slow(self, used: float) -> bool:
-        """Whether the latency since the last decision was well above the usual one, which this also
-        updates. Requests that a far member has delayed are left out."""
+        """Whether the latency since the last decision was well above the usual latency.
+
+        This method also updates the usual latency. Requests that a far member has delayed are left
+        out.
+        """
         if self._count == self._distant_count:
             return False
         mean = (self._total - self._distant_total) / (self._count - self._distant_count)

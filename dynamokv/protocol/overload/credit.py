@@ -2,10 +2,11 @@
 
 Messages for a peer that is connected but does not answer must not pile up without bound. ZeroMQ's
 high-water marks cannot prevent that: they count frames and not bytes, and the kernel, libzmq and
-the peer's own queue all buffer messages. So each peer has a fixed *credit*. Each message takes
-some, which only its answer, its failure or the end of the connection returns.
+the peer's own queue all buffer messages. So each peer has a fixed *credit*. Each message uses up
+part of that credit. The part is returned only when the message is answered or fails, or when the
+connection ends.
 
-The sender of a request calls ``take``, and ``give_back`` for its answer. Since this table knows
+The sender of a request calls ``take``, and ``give_back`` for its answer. Since ``Credit`` knows
 what each peer owes, routing also asks it which peers are overdue (``is_behind``, ``is_silent``).
 
 Rules:
@@ -44,7 +45,7 @@ class _PeerWindow:
     Attributes:
         questions: the unanswered messages by id, oldest first. ``bytes`` is their total size.
         fetches: the reads among them, each with the time at which it was sent.
-        answered: when the message was sent that the peer has answered last.
+        answered: the time of sending of the message that the peer has answered last.
         next_probe: when one more message may be sent, although the credit is used up.
         probe_pauses: the seconds between such probes.
     """
@@ -142,7 +143,7 @@ class Credit:
         self.short.discard(peer)
 
     def note_late_read(self, peer: bytes, id: int) -> None:
-        """Let ``is_behind`` count a forwarded read, which has been hedged."""
+        """Make ``is_behind`` count this forwarded read, which was so late that it was hedged."""
         window = self._windows[peer]
         if id in window.questions:
             _, asked, _ = window.questions[id]
@@ -150,11 +151,12 @@ class Credit:
             window.fetches.move_to_end(id, last=False)
 
     def is_behind(self, peer: bytes, since: float, now: float) -> bool:
-        """Whether a read sent before ``since`` is unanswered, and the answer may still come. For a
-        far peer, it must have been sent two round trips earlier still (``patience``).
+        """Whether a read sent before ``since`` is unanswered, and the answer may still come.
 
-        ``ANSWER_LOST_SECONDS`` after its deadline, the answer counts as lost. Otherwise the peer
-        would always be asked last, and could never show that it answers again.
+        A far peer gets two more round trips to answer (``patience``).
+
+        An answer counts as lost once the read's deadline is ``ANSWER_LOST_SECONDS`` in the past.
+        Otherwise the peer would always be asked last, and could never show that it answers again.
         """
         window = self._windows.get(peer)
         while window is not None and window.fetches:
@@ -170,10 +172,12 @@ class Credit:
     def is_silent(self, peer: bytes, now: float, *, at_one: bool = False) -> bool:
         """Whether the answer to a forwarded request is overdue, and may still come.
 
-        ``ANSWER_LOST_SECONDS`` after its deadline, the answer counts as lost, and only another
-        request shows whether the peer answers. ``at_one``: the caller's request needs only one
-        owner. Then a peer that has answered a later request is not silent: the earlier one waits
-        there for other owners, as only requests for a quorum would.
+        An answer counts as lost once the request's deadline is ``ANSWER_LOST_SECONDS`` in the past.
+        From then on, only a new request can show whether the peer answers.
+
+        ``at_one`` means that the caller's request needs only one owner. In that case, a peer that
+        has answered a later request does not count as silent. The earlier request is probably
+        waiting at that peer for a quorum of owners, which the caller's request does not need.
         """
         window = self._windows.get(peer)
         if window is None:

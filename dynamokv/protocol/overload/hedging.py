@@ -9,8 +9,8 @@ Rules:
       least a floor and at most the setting ``hedge_after``. The round trips to far owners are left
       out here, and added for each read.
     - A read that asks a *lagging* peer, whose recent answers were late, is hedged early: as soon as
-      the answer is an *outlier*, at about twice the usual time. That peer's own outliers may have
-      raised the percentile.
+      the answer is an *outlier*, at about twice the usual time. The percentile would be a poor
+      guide for such a read, because that peer's own slow answers may have raised it.
     - A token bucket limits hedges to a tenth of the reads. Without a token, the read waits for the
       owners that it asked, and tries again after twice the delay.
     - An owner with an answer that is overdue by this measure is asked last, which avoids the hedge.
@@ -27,7 +27,10 @@ PERCENTILE: Final = 0.95
 """At this value, normal operation uses half of the hedging budget."""
 
 EARLY_TOKENS: Final = limits.HEDGE_BURST / 2
-"""Minimum hedging budget, in tokens, for an early hedge. The rest is kept for a frozen peer."""
+"""An early hedge is made only while the hedging budget has at least this many tokens.
+
+So early hedges leave these tokens for reads that wait for a frozen peer.
+"""
 
 
 class Hedging:
@@ -35,7 +38,8 @@ class Hedging:
 
     Attributes:
         delay: seconds after which the answer of a near owner is late.
-        percentile: the same without the floor and the limit; 0 until it is known.
+        percentile: the 95th percentile of the times of recent reads, which is ``delay`` without its
+            lower and upper bounds; 0 until it is known.
         budget: tokens for asking one more owner.
     """
 
