@@ -19,10 +19,11 @@ KEY_BYTES_MAX: Final = 1024
 """A key, encoded. Keys live in every index and in every message, so they must stay small."""
 
 VALUE_BYTES_MAX: Final = 1 * MiB
-"""A value, encoded. A larger value would delay the other frames of its link."""
+"""A value, encoded. A larger value would delay the other messages on its connection."""
 
 INTENT_BYTES_MAX: Final = 3 * MiB
-"""A key that a transaction holds: its old value, its new value, and the names of the other keys."""
+"""What is stored under a key while a transaction holds it: the old value, the new value, and the
+names of the transaction's other keys."""
 
 VALUE_DEPTH_MAX: Final = 100
 """Nesting of lists and dicts in a value: far above real data, below Python's recursion limit."""
@@ -37,7 +38,8 @@ ring at a tenth of its usual speed still finishes it within the default timeout.
 
 BATCH_GROUP_ITEMS: Final = 512
 BATCH_GROUP_BYTES: Final = 256 * KiB
-"""The part of a batch in one message. A replica answers it in a millisecond: no heartbeat waits."""
+"""The part of a batch that goes into one message. A replica answers that much in a millisecond, so
+a batch does not delay heartbeats."""
 
 # --- versions -------------------------------------------------------------------------------------
 
@@ -46,9 +48,9 @@ SIBLINGS_MAX: Final = 64
 never refused."""
 
 RECORD_BYTES_MAX: Final = 8 * MiB
-"""All siblings of a key together, at a put: the rule of ``SIBLINGS_MAX``, in bytes. Three owners
-that are cut off from each other may each reach it, and their merged record still fits into
-``FRAME_BYTES_MAX``."""
+"""The size of all siblings of a key together. A put is checked against it as against
+``SIBLINGS_MAX``. Three owners that are cut off from each other may each reach this size, and their
+merged record still fits into ``FRAME_BYTES_MAX``."""
 
 MERGED_SIBLINGS_MAX: Final = 30_000
 MERGED_RECORD_BYTES_MAX: Final = 3 * RECORD_BYTES_MAX
@@ -61,51 +63,55 @@ CLOCK_DRIFT_MAX_MS: Final = 10_000
 hybrid clocks into the future."""
 
 CLOCK_CEILING_STEP_MS: Final = 250
-"""A node stores an upper bound of its hybrid clock, the *ceiling*, and its clock resumes there
-after a crash. The first write past the ceiling raises it to this far ahead of the present time. So
-after a crash, a write of this node may seem newer, by this much, than a later write of another
-node."""
+"""A node stores an upper bound of its hybrid clock, the *ceiling*. After a crash, the clock resumes
+at the ceiling. A write that passes the ceiling raises it to this many milliseconds ahead of the
+present time. So after a crash, a write of this node may seem newer, by this much, than a later
+write of another node."""
 
 CLOCK_CEILING_SYNC_MS: Final = 8_000
-"""A raised ceiling is as durable as the write that it is stored with. Whatever the setting
-``durability`` says, a raised ceiling is synced once in each period of this length in which the
-clock is used."""
+"""A raised ceiling is stored with a write, and so is normally only as durable as that write. But
+once in each period of this length in which the clock is used, the raised ceiling is synced to the
+disk, whatever the setting ``durability`` says."""
 
 BALLOT_LEAD_MS: Final = 8_000
-"""A node that may have lost Paxos promises refuses ballots up to this far ahead of its clock. All
-releases must use the same lead, so that each such bound exceeds the earlier ones of all nodes."""
+"""A node that may have lost its Paxos promises refuses all ballots up to a bound, which lies this
+far ahead of its clock. All releases must use the same lead, so that a new bound is higher than
+every bound that any node has set earlier."""
 
 # --- ring -----------------------------------------------------------------------------------------
 
 PARTITIONS_DEFAULT: Final = 512
-"""Enough that no member of a ring of up to 100 equal ones owns more than 1.10 times the mean: 256
-would miss that at 85, 94 and 95 members by a fraction of a partition. Few enough to keep a Merkle
-tree for each in memory."""
+"""With this many partitions, no member of a ring of up to 100 equal members owns more than 1.10
+times the mean. (256 partitions would narrowly miss that goal with 85, 94 and 95 members.) The
+number is still small enough to keep a Merkle tree for each partition in memory."""
 
 PARTITIONS_MAX: Final = 32_768
-"""Partition numbers take two bytes on disk. The top half is reserved for the store's own rows."""
+"""Partition numbers take two bytes on disk. The upper half of these numbers is reserved for the
+rows of the member's own metadata."""
 
 MEMBERS_MAX: Final = 1024
 """Members of a ring. Each has a link to every other."""
 
 CLEAR_MARKS_MAX: Final = 64
-"""Caches that are cleared, but whose old values are not yet deleted. Each has a *clear mark*, which
-hides those values, in the ring record that all members get."""
+"""Caches that are cleared, but whose old values are not yet deleted. For each such cache, a *clear
+mark* hides the old values. The marks are in the ring record, which describes the ring and is sent
+to all members."""
 
 INDEXED_BUCKETS_MAX: Final = 256
 """Buckets with indexes or feeds. Each has a *fence* in the ring record, which all members get. The
 fence shuts out writers that do not know the bucket's indexes and feeds."""
 
 CLEAR_LENGTHS_MAX: Final = 4
-"""A clear mark may cover only the keys of certain lengths, and names at most this many lengths. The
-keys of a cached function have two."""
+"""A clear mark may be restricted to keys of certain lengths, and names at most this many lengths.
+The keys of a cached function come in two lengths."""
 
 REPLICAS_MAX: Final = 9
 """Copies of a key. More copies cost more writes than any real failure rate justifies."""
 
 SAFE_COPIES: Final = 3
-"""The fewest copies of which a majority outlives a failed member. The ring restores these in a
-hurry, and does not give them up by itself. Copies beyond them mainly serve reads."""
+"""With fewer copies of a key than this, one failed member would leave no majority. So the ring
+hurries to restore this many copies, and never goes below that number by itself. Further copies
+mainly serve reads."""
 
 LOAD_FACTOR: Final = 1.10
 """No member owns more than this times its fair share of partition replicas: consistent hashing with
@@ -125,9 +131,9 @@ FRAME_BYTES_TARGET: Final = 256 * KiB
 for one frame only."""
 
 ANSWER_BYTES_MAX: Final = 4 * MiB
-"""Records in one answer to a read, at least one. The requester asks again for the rest. A frame
-above ``FRAME_BYTES_MAX`` would break the connection, and one that takes seconds looks like a frozen
-peer."""
+"""Bytes of records in one answer to a read. An answer always has at least one record, and the
+requester asks again for the rest. Without this limit, a frame above ``FRAME_BYTES_MAX`` would break
+the connection, and a frame that takes seconds would make its sender look frozen."""
 
 MESSAGES_PER_FRAME_MAX: Final = 4096
 """Messages in one frame, so that decoding blocks the event loop for some milliseconds at most."""
@@ -148,30 +154,34 @@ REQUESTS_KEPT: Final = 64
 """The latest requests that an atomic key remembers, so that a retry is not applied twice."""
 
 IN_FLIGHT_MAX: Final = 16_384
-"""Requests that a node or client coordinates at once. Beyond it: ``Overloaded`` before any work."""
+"""Requests that a node or client coordinates at once. A further request fails with ``Overloaded``
+before any work is done for it."""
 
 IN_FLIGHT_BYTES_MAX: Final = 64 * MiB
 """Names, values and answers of the requests in flight, together. A put holds its values twice, as
 received and as records, so a fully loaded node needs up to twice this memory."""
 
 LOCAL_COPIES_MAX: Final = 10_000
-"""Keys that one handle caches for buckets with ``max_stale``. A watch keeps each copy current.
-After a failure all these watches begin again, within a second or two at this number."""
+"""Keys that one handle (the object that ``join`` or ``connect`` returns) caches for buckets with
+``max_stale``. A watch keeps each copy current. After a failure all these watches must begin again,
+which takes a second or two for this many keys."""
 
 LOCAL_COPIES_BYTES_MAX: Final = 32 * MiB
-"""Their records together. A member keeps the watched records of eight such handles."""
+"""The total size of the records that one handle caches in this way. A member has room for the
+watched records of eight such handles."""
 
 READ_LEASE_SECONDS: Final = 0.5
-"""The default term of a read lease. Writes wait a little longer for a holder that has died."""
+"""The default term of a read lease, which lets a member answer reads from its own copy. If that
+member dies, writes wait a little longer than this term."""
 
 READ_LEASE_STRETCH_MAX: Final = 3
-"""Between far or many owners, a lease lasts up to this many times ``read_lease``."""
+"""If the owners are far apart or numerous, a lease lasts up to this many times ``read_lease``."""
 
 READ_LEASE_IDLE_SECONDS: Final = 60
 """A member keeps its read leases for this long after its last read."""
 
 LOAN_KEYS_MAX: Final = 16_384
-"""Keys that one process borrows from one member."""
+"""Keys of which one process borrows copies from one member, to read them locally."""
 
 CLIENT_TABLE_BYTES: Final = 16 * MiB
 """Memory for the copies that a client has borrowed."""
@@ -181,7 +191,7 @@ READ_TABLE_BYTES: Final = 64 * MiB
 
 CALLS_AT_ONCE: Final = 128
 CALLS_AT_ONCE_BYTES: Final = 4 * MiB
-"""Calls of one process in flight before others wait. Large calls are limited by their bytes."""
+"""Calls of one process that may be in flight, and their total size. Further calls wait."""
 
 CALLS_WAITING_MAX: Final = 65_536
 CALLS_WAITING_BYTES: Final = 256 * MiB
@@ -192,23 +202,24 @@ ANSWER_SMOOTHING: Final = 16
 """A read reserves the average size of about this many earlier answers."""
 
 TRAILING_MAX: Final = 1024
-"""Answered reads that still wait for a late owner, to repair it. They are background work. Beyond
-this the oldest is dropped, and the next read of its key repairs."""
+"""Reads that are answered, but still wait for a late owner in order to repair its copy. Beyond this
+number the oldest such read is dropped, and the repair is left to the next read of its key."""
 
 CREDIT_MESSAGES: Final = IN_FLIGHT_MAX
-"""Flow control: the *credit* that a node has at one peer, which is the number of requests that it
-may leave unanswered there. As many as it may have in flight, so that only a peer that is silent
-while others answer reaches the limit."""
+"""Flow control: the *credit* that a node has at one peer, which is the number of requests that the
+node may leave unanswered there. It equals the number that the node may have in flight in all. So
+the credit runs out only at a peer that stays silent while the other peers answer."""
 
 CREDIT_BYTES: Final = 32 * MiB
-"""Unanswered bytes of one node at one peer: the memory that a connected but silent peer costs a
-sender, in libzmq's queue or in the peer's own. Receive queues have no limit (``transport.zeromq``
-explains why). So a member holds at most this and one message for each other member and client."""
+"""The bytes of requests that one node may leave unanswered at one peer. This bounds the memory that
+they take, in libzmq's send queue or at the peer, if the peer is connected but silent. Receive
+queues have no limit of their own (``transport.zeromq`` explains why). So for each other member and
+each client, a member holds at most this many bytes, plus one message."""
 
 CREDIT_PROBE_SECONDS: Final = 0.5
 CREDIT_PROBE_SECONDS_MAX: Final = 30.0
-"""A peer without credit gets one more request after this time, in case its answers were lost rather
-than late. The backoff then doubles each time, up to the maximum."""
+"""When the credit at a peer has run out, that peer gets one more request after this time, in case
+its answers were lost rather than late. The backoff then doubles each time, up to the maximum."""
 
 HEDGE_FLOOR_SECONDS: Final = 0.001
 """A read is *hedged* by also asking another owner when an answer is late. That never happens
@@ -216,8 +227,9 @@ earlier than this: a shorter delay is caused by this process itself."""
 
 HEDGE_SHARE: Final = 0.1
 HEDGE_BURST: Final = 20
-"""Hedged requests for each read: the extra work that a slow peer may cause, whatever else is wrong.
-The burst is a token bucket's capacity, for the reads in flight to a peer when it freezes."""
+"""The hedged requests that are allowed per read. This bounds the extra work that a slow peer can
+cause. The burst is the capacity of the token bucket: when a peer freezes, all the reads in flight
+to it need a hedge at once."""
 
 RETRY_SHARE: Final = 0.1
 RETRY_BURST: Final = 20
@@ -225,15 +237,17 @@ RETRY_BURST: Final = 20
 period. Retries that grow with the load keep a ring down (Bronson and others, HotOS 2021)."""
 
 BACKGROUND_BYTES_PER_SECOND: Final = 16 * MiB
-"""Base rate of repair, hints and transfers, unless a limit is set: 5,000 rows of a KiB. The rate
-starts here, and its floors are fractions of it."""
+"""The *base rate* of repair, hints and transfers, unless a limit is set. It amounts to 5,000 rows
+of a KiB each second. The actual rate starts here and adapts to the load. Its lower bounds are
+fractions of the base rate."""
 
 RESTORING_BYTES_PER_SECOND: Final = 16 * MiB
-"""Floor of a member that restores lost copies: 56 GiB an hour. Until it is done, one more loss
-stops the quorum."""
+"""The lowest background rate of a member that restores lost copies: 56 GiB an hour. The work is
+urgent, because until it is done, one more lost copy leaves a key without a quorum."""
 
 BACKGROUND_ROW_BYTES: Final = 2 * KiB
-"""Cost of a row in addition to its bytes: both sides process it for some 30 us."""
+"""What a row counts against the background rate, in addition to its bytes: sender and receiver
+process each row for some 30 us."""
 
 BACKGROUND_BURST_SECONDS: Final = 0.125
 """Token bucket capacity, in seconds of the rate: the longest that a burst delays requests."""
@@ -254,22 +268,26 @@ ROW_SLACK_BYTES: Final = 128
 the value that it replaces."""
 
 TRANSIT_PEERS_MAX: Final = 4096
-"""Peers and clients whose clocks are compared with this node's. Beyond it the oldest is dropped."""
+"""Peers and clients whose clocks are compared with this node's. Beyond this number, the oldest
+entry is dropped."""
 
 SILENT_PEER_SECONDS: Final = 120.0
-"""A member forgets what it has noted of a process that has been silent for this long. Clients end
-without notice, so its tables would otherwise fill with all that it has ever served."""
+"""A member forgets what it has noted about a process that has been silent for this long. Clients
+end without notice, so the member's tables would otherwise fill with all the clients that it has
+ever served."""
 
 QUEUE_SECONDS: Final = 0.1
-"""If every frame has waited for this long, this node is overloaded. It then refuses to coordinate
-new requests, so that it answers the accepted ones in time (CoDel: Nichols and Jacobson 2012)."""
+"""If every received frame has waited this long to be handled, this node is overloaded. It then
+refuses to coordinate new requests, so that it answers the accepted ones in time (CoDel: Nichols and
+Jacobson 2012)."""
 
 QUEUE_INTERVAL_SECONDS: Final = 0.1
-"""The interval in which every frame must have waited. A burst passes within it."""
+"""The node counts as overloaded only if all frames have waited too long throughout an interval of
+this length. A mere burst is over sooner."""
 
 PARKED_MAX: Final = 1024
-"""Requests of a newer epoch that wait for the topology. Beyond it they are dropped and counted, and
-the sender retries."""
+"""Requests that wait because their sender has a newer topology (the record of members and owners)
+than this member. Further such requests are dropped and counted, and the sender retries."""
 
 RESTARTS_MAX: Final = 8
 """How often one request may restart after a ``Refresh`` (a refusal for an outdated topology), so
@@ -281,22 +299,23 @@ reaches it."""
 
 FORWARD_LATE_SECONDS: Final = 0.25
 """If an owner has not answered a forwarded request after this long, other requests avoid it, and a
-read is also sent to the next owner. Far above the time of a coordinator, which hedges its own reads
-after 30 ms."""
+read is also sent to the next owner. This is far longer than an owner needs to coordinate a read,
+because it hedges after 30 ms."""
 
 SLOW_MISSES_SECONDS: Final = 1.0
-"""If a peer was slow for longer, its senders may have run out of credit, so that it has missed
-messages."""
+"""A peer that was slow for longer than this may have missed messages, because their senders may
+have run out of credit."""
 
 ANSWER_LOST_SECONDS: Final = 10.0
-"""This long after its deadline an answer counts as lost, and its owner is tried again. No host is
-expected to hold its GIL for longer."""
+"""An answer counts as lost this long after its deadline, and the owner that owed it gets requests
+again. No application is expected to hold its GIL for longer."""
 
 # --- transport ------------------------------------------------------------------------------------
 
 LINK_BYTES_PER_SECOND: Final = 250_000
-"""A peer's share of the slowest supported link, one of 6 Mbit/s with other traffic. Timeouts for
-records grow accordingly: a record that is requested again too early crosses the link twice."""
+"""The bandwidth that one peer is assumed to get on the slowest supported link, which has 6 Mbit/s
+and also carries other traffic. Timeouts grow with the time that the records take at this rate,
+because a record that is requested again too early crosses the link twice."""
 
 DRAIN_FRAMES_MAX: Final = 256
 """Frames received from a socket before other callbacks of the loop run."""
@@ -311,7 +330,8 @@ HOST_NAMES_MAX: Final = 2 * MEMBERS_MAX
 """Host names whose last known addresses are kept: those of all members, before and after a move."""
 
 CLOSE_SECONDS_MAX: Final = 2.0
-"""A close ends within this time, whatever the peers do. A hand-over may precede it."""
+"""Closing ends within this time, whatever the peers do. The time that a member may first spend on
+handing over its data is not included."""
 
 # --- storage --------------------------------------------------------------------------------------
 
@@ -323,14 +343,15 @@ RANGE_ROWS_MAX: Final = 1024
 """Rows of an ordered bucket that an owner examines for one answer, deleted ones included."""
 
 SCAN_PAGE_ITEMS: Final = 128
-"""Half of the rows that an owner reads at a time for a listing: one or two milliseconds of work."""
+"""For a listing of keys, an owner reads twice this many rows at a time: one or two milliseconds of
+work."""
 
 SCAN_PAGE_BYTES: Final = 256 * KiB
 """Bytes in one page of a transfer, at least one row."""
 
 STREAM_BLOCK_BYTES: Final = 1 * MiB
-"""Size of a stream's block at the full background rate. From near sources, one block is under way
-at a time, so this size in each round trip bounds the rate."""
+"""A partition is streamed to a new owner in blocks, which have this size at the full background
+rate. A nearby source sends one block at a time, so the rate is at most one block per round trip."""
 
 SOURCE_SILENT_SECONDS: Final = 10.0
 """After this long without an answer, a transfer skips a peer whose copy it does not need."""
@@ -341,8 +362,8 @@ TREE_STEP_ROWS: Final = 256
 """Rows that each step of building a Merkle tree reads: one or two milliseconds of work."""
 
 TREE_STEP_SECONDS: Final = 0.01
-"""Time between two of these steps. A store of 10^6 rows has its trees back within a minute, at the
-cost of a sixth of a core."""
+"""Time between two of these steps. The trees of a store with 10^6 rows are rebuilt within a minute,
+at the cost of a sixth of a core."""
 
 TREE_BEGIN_ROWS: Final = 16
 """To begin the scan of a partition costs as much as this many rows of a step."""
@@ -351,7 +372,8 @@ TREE_RETRY_SECONDS: Final = 1.0
 """Initial backoff after a partition could not be read. The backoff doubles each time."""
 
 TREE_RETRY_SECONDS_MAX: Final = 8.0
-"""Maximum backoff. Once other owners have restored the lost rows, the partition gets its tree."""
+"""Maximum backoff. The attempts go on, so the tree is built once other owners have restored the
+unreadable rows."""
 
 EXCHANGE_RETRY_SECONDS: Final = 2.0
 """After this long without an answer, an anti-entropy exchange repeats its request."""
@@ -369,8 +391,8 @@ EXCHANGE_ROUND_SECONDS: Final = 60.0
 """In this time, each partition is compared once with each of its other owners."""
 
 EXCHANGES_PER_PEER: Final = 8
-"""Concurrent exchanges with one peer. Most end with their first answer, so this is a window over
-the round trip."""
+"""Concurrent exchanges with one peer. Most exchanges end with their first answer, so about this
+many partitions are compared per round trip."""
 
 EXCHANGES_MAX: Final = 32
 """Concurrent exchanges of one node. Each holds a page of 4,096 keys, which is 4.5 MB at most."""
@@ -380,7 +402,7 @@ EXCHANGE_LISTINGS_MAX: Final = 32
 by the peer."""
 
 EXCHANGE_KEYS: Final = 64
-"""Records that an exchange transfers before they are durable."""
+"""The most records that an exchange transfers at a time, before it waits for them to be durable."""
 
 # --- tombstones -----------------------------------------------------------------------------------
 
@@ -399,8 +421,9 @@ ROUND_PARTITIONS_MAX: Final = 512
 """Partitions of one round, so that its messages stay below 16 KB."""
 
 READ_BARRIER_SECONDS: Final = ROUND_STEP_SECONDS / 2
-"""How long an answer to a round waits for earlier reads. It is then sent without their partitions,
-in time for the member that leads the round."""
+"""Before an owner answers in a round, it waits at most this long for earlier reads to end. It then
+leaves the partitions of the unfinished reads out of its answer, so that the answer still reaches
+the leader of the round in time."""
 
 FENCE_SECONDS: Final = 12.0
 """During a round, an owner refuses old writes that it does not know. This is how long that *fence*
@@ -419,12 +442,14 @@ steps."""
 # --- hints ----------------------------------------------------------------------------------------
 
 HINT_BYTES_PER_TARGET: Final = 64 * MiB
-"""Default of ``hint_bytes_per_target``: enough for some 400,000 keys that an owner missed, if this
-member owns them too, so that its hints only refer to its own rows. On a fallback replica, hints
-hold the data itself. Anti-entropy finds the writes beyond that."""
+"""Default of ``hint_bytes_per_target``. If this member also owns the keys that the target has
+missed, its hints only refer to its own rows, and this size is enough for some 400,000 keys.
+Otherwise the hints hold the data itself. Writes for which no hint fits are found by
+anti-entropy."""
 
 HINT_BYTES: Final = 256 * MiB
-"""Default of ``hint_bytes``, for all members together: their outages never fill this disk."""
+"""Default of ``hint_bytes``: the hints that a member keeps for all other members together. Their
+outages therefore never fill its disk."""
 
 HINT_PAGE_ITEMS: Final = 128
 """Records in one message of hinted handoff. A target gets one such message at a time."""
@@ -453,12 +478,12 @@ UPKEEP_SECONDS: Final = 1.0
 trees to compare and for changes of the ring."""
 
 GOSSIP_SECONDS: Final = 5.0
-"""Time between two topology messages to another member. So a member that missed an announcement,
-because no other had a link to it, learns of the newer topology."""
+"""Time between two gossip messages, which name the sender's topology to a random member. A member
+that had no link when a new topology was announced learns of it in this way."""
 
 REMOVE_SECONDS: Final = 10.0
-"""A member in memory is lost after it was silent for this long: no host is expected to hold its GIL
-for longer."""
+"""A member without a data directory is declared lost after it has been silent for this long. No
+application is expected to hold its GIL for longer."""
 
 REPLACE_SECONDS: Final = 10.0
 """How long a member with a data directory has to be silent before another process at its address
@@ -468,20 +493,22 @@ JOINT_SECONDS: Final = 1.0
 """How long the requests of a moving partition wait for an unreachable new owner."""
 
 VOTER_SECONDS: Final = 60.0
-"""A voter that is down for this long is replaced by another member."""
+"""The *voters* are the members that agree on changes of the topology. A voter that is down for this
+long is replaced by another member."""
 
 FOUND_GRACE_SECONDS: Final = 1.0
-"""How long a founder waits for silent seeds, because one of them may know an existing ring."""
+"""How long a process waits for silent seeds before it founds a ring, because one of them may know
+an existing ring."""
 
 OLD_PLACE_SECONDS: Final = 2.0
-"""A member that returns at another address may be a copy of its data directory. While the link to
-the old address is up, it is refused as a copy only after this long: a dead link takes nearly as
-long to fail."""
+"""A process that claims to be a known member, but at another address, may have been started from a
+copy of that member's data directory. It is refused as a copy if the link to the old address stays
+up for this long. A dead link takes nearly as long to fail."""
 
 HEARSAY_SECONDS: Final = 10.0
-"""How long a founder waits after another process has reported a ring. A running process repeats the
-report ten times a second, but may be frozen for as long as a host holds its GIL at most. The wait
-is finite, because the ring may no longer exist."""
+"""How long a process refrains from founding a ring after another process has reported that a ring
+exists. The reporter repeats its report ten times a second, but may be frozen for this long while
+its application holds the GIL. The wait is finite, because the ring may no longer exist."""
 
 TRANSACTION_KEYS_MAX: Final = 100
 TRANSACTION_BYTES_MAX: Final = 4 * MiB

@@ -70,9 +70,11 @@ class WouldBlock(Exception):
 
 
 class WorkingSet(Protocol):
-    """The rows that the core can read without waiting for a disk: those that this step has read,
-    and those that the first step of a pending request has read. A step may read any other row, and
-    any range, only while ``may_retry`` is true.
+    """The rows that the core can read without waiting for a disk. These are the rows that this step
+    has already read, and the rows that the first step of a pending request has read.
+
+    Reading any other row, or any key range, may raise ``WouldBlock``. So a step may do that only
+    while ``may_retry`` is true.
 
     If the step for a message raises ``WouldBlock``, the runtime delivers that message again. A
     background task catches it, and tries again in a later tick.
@@ -87,13 +89,15 @@ class WorkingSet(Protocol):
         """Call a function that may be repeated, so that its reads may raise ``WouldBlock``."""
 
     def require(self, keys: Sequence[bytes], *, heads: bool = False) -> None:
-        """Add these rows, or their heads. If some are cold, fetch them and raise ``WouldBlock``."""
+        """Add these rows to the working set. With ``heads``, only their metadata is needed (see
+        ``Reader``). If some are cold, begin to fetch them and raise ``WouldBlock``."""
 
     def has(self, keys: Sequence[bytes], *, heads: bool = False) -> bool:
-        """``require``, with False in place of the exception."""
+        """Like ``require``, but return False instead of raising ``WouldBlock``."""
 
     def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
-        """Begin to fetch the first of these rows, because a read before them has missed."""
+        """Begin to fetch the first few of these rows. A caller that has just met a cold row passes
+        the keys that it will read next."""
 
     def off_loop(self, read: Callable[..., T], *arguments: Hashable) -> T:
         """Call a function on another thread. Raises ``WouldBlock`` until its result is there."""
@@ -109,7 +113,7 @@ class WholeStore:
         return step(*arguments)
 
     def has(self, keys: Sequence[bytes], *, heads: bool = False) -> bool:
-        """Always."""
+        """Return True: no row is cold."""
         return True
 
     def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
@@ -123,12 +127,12 @@ class Reader(Protocol):
     """The protocol core's view of the local store, within one step.
 
     The *head* of a data row is its versions and its vector clock, without the values. The methods
-    for heads serve callers that need no more. They return the whole record, or its first
-    ``ROW_HEAD_BYTES`` if those have the head.
+    whose names contain ``head`` serve callers that do not need the values. They return either the
+    whole record, or only its first ``ROW_HEAD_BYTES`` bytes if these contain the head.
 
     Attributes:
         can_stream: the store can send and receive whole key ranges in blocks of rows.
-        on_stage: if set, it gets the rows of each ``stage``.
+        on_stage: if set, it is called with the rows of each call of ``stage``.
         extender: if set, it adds rows to each batch.
     """
 
@@ -147,31 +151,34 @@ class Reader(Protocol):
 
     @property
     def image_bytes(self) -> int:
-        """The size of the old rows that are kept for running backups. They are deleted when data
-        needs their room."""
+        """The size of the overwritten rows that are kept because a running backup still needs them.
+        They are deleted if current data needs their room."""
 
     def backlog_bytes(self) -> int:
         """About the memory of the writes that wait for the next batch."""
 
     def disk_waits(self) -> Sequence[Hashable]:
-        """A token for each job that the disk has yet to finish. No other job gets an equal one."""
+        """A token for each job that the disk has yet to finish. The tokens of different jobs are
+        never equal."""
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
-        """The last visible key with start <= key < end, of a store that can stream."""
+        """The last visible key with start <= key < end. Only for a store with ``can_stream``."""
 
     def stage(self, rows: Iterable[Row]) -> Staged:
-        """Put rows into the next batch, for a ``Write`` that this step returns. They are the
-        ``newest`` ones at once, and reach the store in the order of these calls.
+        """Put rows into the next batch, for a ``Write`` that this step returns. ``newest`` returns
+        them from now on, and they reach the store in the order of these calls.
 
-        One step may continue several operations, and its effects are carried out only after it.
-        Without staging, two of them would build on the same record, and one update would be lost.
+        One step may continue several operations, and its effects are carried out only after the
+        step. Without staging, two operations would build on the same record, and one update would
+        be lost.
         """
 
     def visible(self, key: bytes) -> bytes | None:
         """The record that reads may return: durable at the level that this node promises."""
 
     def cached(self, key: bytes) -> bytes | None:
-        """``visible`` for any thread. Raises ``WouldBlock`` if the row is cold."""
+        """Like ``visible``, but any thread may call it. Raises ``WouldBlock`` if the row is
+        cold."""
 
     def newest(self, key: bytes) -> bytes | None:
         """The record that writes build on: the last one written, durable or not."""
@@ -195,9 +202,11 @@ class Reader(Protocol):
         """The heads of ``scan_visible``."""
 
     def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[tuple[bytes, bytes]]:
-        """``scan_heads`` if ``heads``, or else ``scan_visible``, exactly as of the call. Only this
-        iterator can go on after it has raised ``WouldBlock``. Any other iterator then seems to have
-        ended.
+        """Like ``scan_heads`` if ``heads``, or else like ``scan_visible``, but the rows are exactly
+        those at the time of the call.
+
+        This iterator can go on after it has raised ``WouldBlock``. The iterators of the other
+        methods cannot: they then seem to have ended.
         """
 
     def walk_heads(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
@@ -213,31 +222,35 @@ class Reader(Protocol):
         """The quarantined ranges (``Quarantines``)."""
 
     def at_rest(self, action: Callable[[], None]) -> None:
-        """Run the action while no batch is being written and all earlier ones are accounted for: at
-        once, or before the next batch."""
+        """Run the action at a moment when no batch is being written, and all earlier batches are
+        accounted for. That is either at once, or before the next batch."""
 
 
 class CopyReader(Protocol):
-    """A reader's view of a member's copies under read leases. Any thread may use it."""
+    """A reader's view of the table in which a member keeps copies of keys. Read leases guarantee
+    that the copies are current. Any thread may use this view."""
 
     def get(self, name: bytes) -> bytes | None:
         """The copy of a key (``messages.read_leases``), if there is one, and the table is open."""
 
 
 class CopyTable(CopyReader, Protocol):
-    """The copies of a member, which only its core changes. When a call returns, every reader sees
-    its effect. A new table is closed (see ``open_until``), and the table of the member's earlier
-    run has been closed before."""
+    """The writer's view of the table of copies. Only the member's core changes the table, and when
+    a call returns, every reader sees its effect.
+
+    A new table starts closed, so nothing can be read from it before ``open_until``. By the time it
+    is made, the table of the member's earlier run has been closed too."""
 
     @property
     def hits(self) -> int:
         """How many copies its readers have got, in all processes."""
 
     def has(self, name: bytes) -> bool:
-        """Whether ``get`` would find a copy. It counts as no hit and no use. Any thread may ask."""
+        """Whether ``get`` would find a copy. This does not add to ``hits``, and is not noted as a
+        use of the key. Any thread may ask."""
 
     def put(self, name: bytes, copy: bytes) -> None:
-        """Add or replace a copy. This one or others may be left out, for lack of room."""
+        """Add or replace a copy. If room is short, the table may drop this copy or others."""
 
     def drop(self, name: bytes) -> bool:
         """Remove a copy. Returns whether there was one."""
@@ -250,7 +263,8 @@ class CopyTable(CopyReader, Protocol):
         the table is closed, but keeps its copies."""
 
     def note_uses(self, slots: int) -> None:
-        """Let readers note when they get each copy, in this many slots if they fit, or more."""
+        """Let readers record when they last got each copy, for ``last_use``. At least this many
+        slots are used for that, if they fit."""
 
     def last_use(self, name: bytes) -> int:
         """The stamp (``messages.uses``) of the last read that was noted for a key, from which
@@ -261,9 +275,9 @@ Range: TypeAlias = tuple[bytes, bytes]
 """A range of keys: the first key, and the first one after the range."""
 
 Changes: TypeAlias = tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]
-"""Records, or their heads, by key: before a batch, and after it. The second may contain further
-keys. ``None`` means no record. (These are two mappings, not one of pairs, because the garbage
-collector has to scan every object that can refer to others.)"""
+"""Two mappings from keys to records, or to their heads: one as before a batch, and one as after it.
+The mapping for after the batch may contain further keys. ``None`` means no record. (One mapping of
+pairs would cost more, because the garbage collector would have to scan every pair.)"""
 
 
 class ChangeListener(Protocol):
@@ -285,15 +299,16 @@ class ChangeListener(Protocol):
 
 
 class BatchExtender(Protocol):
-    """Keeps rows that describe the rest of the store, such as saved Merkle trees, and changes them
-    atomically with it. It is called while nothing is being written."""
+    """Maintains rows that describe the rest of the store, such as saved Merkle trees. It adds them
+    to the batches, so that they change atomically with the data. It is called while nothing is
+    being written."""
 
     def rows_for(self, changes: Changes, unreadable: Sequence[bytes]) -> list[Row]:
         """Rows to add to the batch for which the ``ChangeListener`` has just noted these changes.
         The earlier records of the ``unreadable`` keys are unknown."""
 
     def on_refused(self) -> None:
-        """The engine has refused that batch."""
+        """The engine has refused the batch of the last ``rows_for``."""
 
     def rows_before_bypass(self, ranges: Sequence[Range]) -> list[Row]:
         """Rows that have to be durable before these ranges are changed without a batch."""
@@ -318,9 +333,9 @@ class StorageEngine(Protocol):
     **Threads.** ``apply``, ``flush``, ``close`` and the optional methods that write are called one
     at a time, but on different threads, and not on the one that opened the engine. ``get``,
     ``scan`` and ``stats`` are called by any threads at any moment, also during a write. They may
-    see each row of that batch either before or after its change, but once they have seen it, it
-    stays. One lock around all methods is correct. It is slow, because reads run on the member's
-    event loop, which then waits for each fsync.
+    see each row of the batch being written either before or after its change. But once a read has
+    seen the change, later reads must see it too. One lock around all methods is correct. It is
+    slow, because reads run on the member's event loop, which then waits for each fsync.
 
     **Errors.** Raise ``StorageError`` or a subclass in place of ``OSError`` and the errors of your
     library: ``CorruptionError`` for damaged data, and ``DiskFull`` for a lack of space. The request
@@ -331,20 +346,21 @@ class StorageEngine(Protocol):
     ``Quarantines`` and ``ReportsLoss``.
 
     Attributes:
-        forgot: whether the opening found that writes may be missing, for example because it cut off
-            a damaged log. The member then counts in no quorum until it has caught up with the other
-            owners. The member counts at once if the engine also has an attribute ``damaged`` that
-            is False. That says that only unsynced writes are lost, or that the lost keys are
-            quarantined. An engine that raises an error for all damage sets ``forgot = False``.
+        forgot: whether the engine found, when it was opened, that writes may be missing, for
+            example because it cut off a damaged log. The member then counts in no quorum until it
+            has caught up with the other owners. An engine can spare the member that wait with a
+            further attribute, ``damaged = False``. This promises that only unsynced writes are
+            lost, or that the lost keys are quarantined (see ``Quarantines``). An engine that raises
+            an error for all damage sets ``forgot = False``.
     """
 
     forgot: bool
 
     @property
     def congested(self) -> bool:
-        """Whether an ``apply`` without ``sync`` may block now. If so, the member calls it on a
-        thread, and otherwise perhaps on its event loop. It is read before each such write, so it
-        must be fast. ``congested = True`` is always correct."""
+        """Whether an ``apply`` without ``sync`` may block now. If so, the member calls ``apply`` on
+        a thread, and otherwise perhaps on its event loop. This property is read before each such
+        write, so it must be fast. ``congested = True`` is always correct."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key, or ``None`` if it has none.
@@ -374,9 +390,9 @@ class StorageEngine(Protocol):
         Args:
             batch: pairs of a key and its new value, or ``None`` to delete it. It may be empty, and
                 may delete keys that do not exist. Of several rows with one key, the last wins.
-            sync: this batch and all earlier ones must survive a power cut (fsync) before reads see
-                it. Without it, a crash may lose the latest batches, but none before one that it
-                keeps. To sync every batch is correct.
+            sync: this batch and all earlier ones must be safe from a power cut (fsync) before reads
+                see this batch. Without ``sync``, a crash may lose the latest batches, but if a
+                batch survives, all earlier ones must survive too. To sync every batch is correct.
 
         Raises:
             DiskFull: nothing was applied, and none of it will ever appear. Later calls may succeed.
@@ -410,16 +426,18 @@ class Walks(Protocol):
         """A lazy iterator over the rows with start <= key < end, in key order or in reverse. Its
         cost should depend on the rows that are taken, not on the width of the range.
 
-        It need not be a snapshot, but a row that exists throughout comes exactly once. A key of the
-        range that has no row may come in its place in the order, with ``None``. That lets the
-        member pause within a long run of deleted rows. Threading and errors are as for ``scan``.
+        The iterator need not be a snapshot, but it must yield a row that exists throughout exactly
+        once. It may also yield a deleted key of the range, at its place in the order, with the
+        value ``None``. That lets the member pause within a long run of deleted rows. Threading and
+        errors are as for ``scan``.
         """
 
 
 class ReadsHeads(Protocol):
     """An optional extension of ``StorageEngine``: read only the beginning of large values. That is
     enough for deletes, overwrites, repair and listings. Each method returns a value whole, or
-    exactly its first 192 bytes. A subclass that overrides ``get`` or ``scan`` needs its own."""
+    exactly its first 192 bytes. A subclass that overrides ``get`` or ``scan`` must override these
+    methods too."""
 
     def head(self, key: bytes) -> bytes | None:
         """Like ``get``."""
@@ -473,10 +491,10 @@ class Quarantines(Protocol):
         remaining damaged rows are dropped, and the ranges become readable.
 
         Other ranges stay quarantined, and so does damage that is found during this call, because no
-        owner was asked for those rows. The rewritten rows must reach the disk before the end of the
-        quarantine does, and both before the call returns. Threading and errors are as for
-        ``apply``. Raises ``CorruptionError`` if more damage is found; the quarantine then stays,
-        wholly or in part.
+        owner was asked for those rows. The engine must first make the rewritten rows durable, and
+        then record durably that the quarantine has ended, both before the call returns. Threading
+        and errors are as for ``apply``. Raises ``CorruptionError`` if more damage is found; the
+        quarantine then stays, wholly or in part.
         """
 
 
@@ -493,8 +511,9 @@ class ReportsLoss(Protocol):
 
 
 class Bound(NamedTuple):
-    """A limit on a store's size, in the words of an error: what it limits, its size, and what to do
-    about it at this member. For example: "memory", "memory_bytes_max=1,048,576", "delete keys"."""
+    """A limit on a store's size, as three phrases for an error message: what is limited, the size
+    of the limit, and what to do about it at this member. For example: "memory",
+    "memory_bytes_max=1,048,576", "delete keys"."""
 
     what: str
     size: str
@@ -531,19 +550,19 @@ class HasRoom(Protocol):
 
     @property
     def lasting_bytes(self) -> float:
-        """About the size of the data without garbage and cache entries. It is cheap."""
+        """About the size of the data without garbage and cache entries. It is cheap to read."""
 
 
 @runtime_checkable
 class Bounded(HasRoom, Protocol):
     """An optional extension of ``StorageEngine``: report that the store is full while it can still
-    take writes. A refused batch fails all of its writes, deletes too. So the member refuses those
-    that add data, one by one, before they are in a batch."""
+    take writes. If the engine refused a whole batch, the deletes in that batch would fail too. With
+    this report, the member itself refuses each write that adds data, before it is in a batch."""
 
     @property
     def used_share(self) -> float:
-        """The share of the room for data that is used: at 1 the store is full. It is cheap, and any
-        thread may read it."""
+        """The share of the room for data that is used: at 1 the store is full. It is cheap to read,
+        and any thread may read it."""
 
     def measure(self) -> None:
         """Bring ``used_share`` up to date with all deletions. It may take milliseconds."""
@@ -568,11 +587,11 @@ class SharesVolume(Protocol):
 
     @property
     def cache_bound(self) -> CacheBound:
-        """At most ``limit_bytes``."""
+        """The size near which cache entries are evicted. It is at most ``limit_bytes``."""
 
     @property
     def data_bytes(self) -> float:
-        """The size of the data. Near that bound, it is without any garbage."""
+        """The size of the data. When it is near ``cache_bound``, it includes no garbage."""
 
 
 class FileSystem(Protocol):
@@ -603,10 +622,10 @@ class FileSystem(Protocol):
 
     def sync_dir(self, path: Path) -> None:
         """Make the directory's entries durable. If the last call was for the same directory, this
-        must need no new descriptor."""
+        call must work without opening a new file descriptor."""
 
     def link(self, source: Path, target: Path) -> None:
-        """A second name for the same file, which must not change any more."""
+        """Make a hard link: a second name for a file. The file must not change afterwards."""
 
 
 class ReadFile(Protocol):
@@ -651,9 +670,9 @@ class WritesThrough(Protocol):
 
 
 ROUTE_BYTES: Final = 5
-"""A *route* names a connection that another process has opened to this one. It is a zero byte and
-the transport's number of the connection. No *link*, a connection that this process has opened, has
-such a name."""
+"""The length of a *route*, the name of a connection that another process has opened to this one. A
+route consists of a zero byte and the transport's number for the connection. It never equals the
+name of a *link*, which is a connection that this process has opened."""
 
 
 class Transport(Protocol):
@@ -676,8 +695,8 @@ class Transport(Protocol):
         nothing was queued."""
 
     def remember(self, peer: bytes, route: bytes) -> None:
-        """Frames of this peer arrive by this route, so answers take it while there is no link to
-        the peer."""
+        """Note that the frames of this peer arrive by this route. While there is no link to the
+        peer, answers are sent back by that route."""
 
 
 class Serializer(Protocol):

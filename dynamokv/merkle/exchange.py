@@ -23,10 +23,11 @@ at any moment. If the trees differ, the steps are::
 
 Rules:
     - A difference only causes records to be compared and merged. Concurrent writes, late or
-      repeated answers, and equal hashes can cost an extra comparison, or leave a difference to the
-      next exchange. They never lose or change a record.
-    - Leaves that differ are compared again a moment later. A write in progress differs only once,
-      so it does not cause both stores to be read.
+      - Concurrent writes, late or repeated answers, and hash collisions never lose or change a
+        record, because a difference only causes records to be compared and merged. At worst they
+        cost an extra comparison, or leave a difference to the next exchange.
+    - Leaves that differ are compared again a moment later. A write that was on its way to one side
+      has arrived by then, so it does not cause both stores to be read.
     - Keys are compared in key order, as stores read them: one pass over the partition on either
       side, however many leaves differ. Each side holds only one page in memory.
     - If few leaves differ, a long page is first narrowed down to the key ranges that differ
@@ -195,7 +196,8 @@ class Exchange:
 
     def on_rows(self, rows: Rows, following: bytes) -> Next:
         """Add rows to the page, from the requested key on. ``following`` is the first key after
-        them, or ``EDGE`` at the end. Rows beyond the page are requested again later."""
+        them, or ``EDGE`` at the end. Rows that no longer fit into the page are requested again
+        later."""
         assert isinstance(self.next, Read)
         seed = self._tree.seed
         salted = self._tree.seed ^ self.salt
@@ -256,7 +258,8 @@ class Exchange:
         return [row for row in self._page if start <= row.key and is_before(row.key, end)]
 
     def _compare(self, start: bytes, end: bytes) -> Next:
-        """Ask about a range of the page: by the sums of its parts if that pays, else by keys."""
+        """Ask the peer about a key range of the page. If it saves enough bytes, send one hash for
+        each part of the range. Otherwise list its keys."""
         rows = self._between(start, end)
         # The fields with which both kinds of question begin.
         head = self._new_id(), self._version, self._partition, self._leaves, self.salt, start, end
@@ -415,7 +418,7 @@ class RangeListing:
 
 def table_of(leaves: list[int]) -> bytearray:
     """A look-up table with one byte for each leaf of a tree, which is 1 for these leaves. Every row
-    of a partition is tested, and indexing is the fastest test.
+    of a partition is tested for being in one of them, and indexing is the fastest test.
 
     Raises:
         ValueError: a number is no leaf of any tree.

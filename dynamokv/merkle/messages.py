@@ -108,11 +108,14 @@ class CompareKeys(NamedTuple):
 
 @message(33)
 class Compared(NamedTuple):
-    """The answering side's keys that the initiating side lacks, or holds with another digest.
-    ``missing`` are indexes into the lists of the question, of keys that differ or are absent here.
+    """The answer to ``CompareKeys``.
 
-    The answer covers keys before ``end``. That is less than was asked if the answer would be too
-    long.
+    ``keys`` are the answering side's keys that the initiating side lacks, or holds with another
+    digest. ``missing`` names the keys that the answering side lacks, or holds with another digest,
+    by their indexes in the lists of the question.
+
+    The answer covers only the keys before ``end``. If a full answer would be too long, this ``end``
+    lies before that of the question.
     """
 
     id: int
@@ -123,9 +126,9 @@ class Compared(NamedTuple):
 
 @message(144, Trait.COMPARISON)
 class CompareRanges(NamedTuple):
-    """Asks in which key ranges these leaves differ (``merkle.ranges``). Each ``prefix + cut``
-    divides the keys from ``start`` up to ``end``, and ``sums`` has the hash of each range. Answered
-    by ``DifferingRanges``."""
+    """Asks in which key ranges these leaves differ (``merkle.ranges``). The keys from ``start`` up
+    to ``end`` are divided into ranges, with a boundary at ``prefix + cut`` for each of ``cuts``.
+    ``sums`` has the hash of each range. Answered by ``DifferingRanges``."""
 
     id: int
     version: int
@@ -159,12 +162,12 @@ class StillReading(NamedTuple):
 @message(178)
 class DamagedCopy(NamedTuple):
     """Answers ``CompareRoot`` in place of ``Branches``, to say that the answering side may have
-    lost keys: those from each of ``starts`` up to its entry in ``ends`` (exclusive). A key that its
-    listings leave out in these ranges may therefore still exist. The initiating side goes on as if
-    all branches differed.
+    lost keys. Each affected range reaches from an entry of ``starts`` up to the matching entry of
+    ``ends`` (exclusive). A key in these ranges may still exist although the answering side does not
+    list it. The initiating side goes on as if all branches differed.
 
-    It is sent if both copies are damaged, or may have lost writes. A side that has lost writes, and
-    does not know their keys, sends it for every ``CompareRoot``.
+    This message is sent if the copies of both sides are damaged, or may have lost writes. A side
+    that has lost writes, and does not know of which keys, sends it for every ``CompareRoot``.
     """
 
     id: int

@@ -1,9 +1,10 @@
 """Range-based set reconciliation: finds where a few keys differ, without listing the others.
 
 A Merkle tree has a fixed number of leaves, so the list of a leaf's keys grows with its partition.
-The initiating side therefore cuts a long list into key ranges, and sends one sum of hashes for
-each. It repeats that in each range that differs, until the list is short. The bytes sent grow with
-the logarithm of the list's length, and each repetition reads only its own range of the store.
+The owner that starts a comparison therefore cuts a long list into key ranges, and sends one sum of
+hashes for each range. It cuts each range that differs in the same way, until the list is short. The
+bytes sent grow with the logarithm of the list's length, and each repetition reads only its own
+range of the store.
 """
 
 from __future__ import annotations
@@ -15,16 +16,18 @@ from typing import Final
 from xxhash import xxh3_64_intdigest
 
 RANGES: Final = 16
-"""A list is divided into this many ranges. Two rounds reduce the longest list to 16 keys."""
+"""A list is divided into this many ranges. Two such divisions reduce the longest list, of 4,096
+keys, to 16 keys."""
 
 KEY_BYTES: Final = 18
 RANGE_BYTES: Final = 10
-"""The size in a message of a listed key, and of a range without its boundary."""
+"""The bytes that a message needs to list one key, and to describe one range (not counting the
+range's boundary)."""
 
 
 class RangeSums:
-    """A sum of salted hashes for each of some adjacent key ranges. ``prefix + cut`` is the boundary
-    between two of them, and belongs to the later one."""
+    """A sum of salted hashes for each of several adjacent key ranges. Each ``prefix + cut`` is the
+    boundary between two ranges, and a key that equals it belongs to the later range."""
 
     def __init__(self, prefix: bytes, cuts: Sequence[bytes], seed: int) -> None:
         self.sums = [0] * (len(cuts) + 1)

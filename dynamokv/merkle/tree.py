@@ -13,8 +13,8 @@ Rules:
       would look like a missing one, and among any 129 hashes some always cancel out.
     - The hash covers key and digest together. So records that swap their values, or change in the
       same way, never cancel out.
-    - A branch is a sum of its leaves instead of a hash of them. That loses nothing, because the
-      leaf of a key depends on the key alone.
+    - A branch is a sum of its leaves instead of a hash of them. A sum does not show which leaf
+      contributed what, but that hides no difference: a key is always in the same leaf.
     - The low bits of a key's hash select its leaf. The high bits may have selected the partition,
       and would then be the same for all its keys.
     - Digest 0 means "no record", as in ``records.record``.
@@ -38,10 +38,12 @@ from typing import Final, Protocol
 from xxhash import xxh3_64_intdigest, xxh3_128_intdigest
 
 FAN_OUT: Final = 32
-"""Branches of the root, and leaves of a branch. Two messages of 512 bytes lead to a leaf."""
+"""The number of branches under the root, and of leaves in a branch. So a differing leaf is found
+with two messages, each with 512 bytes of hashes."""
 
 LEAVES: Final = FAN_OUT * FAN_OUT
-"""With 10^6 records in a partition, a leaf has about a thousand; a list of them takes 18 KB."""
+"""With 10^6 records in a partition, a leaf has about a thousand records, and listing them takes 18
+KB."""
 
 SUM_BYTES: Final = 16
 BRANCH_BYTES: Final = FAN_OUT * SUM_BYTES
@@ -114,7 +116,8 @@ class Tree:
         _SUM.pack_into(leaves, leaf * SUM_BYTES, total >> 64 & _U64_MAX, total & _U64_MAX)
 
     def add(self, other: Tree) -> None:
-        """Add the records of a tree with the same seed, none of whose keys this one has."""
+        """Add the records of ``other``. The two trees must have the same seed, and no key in
+        common."""
         self._root = b""
         for branch, theirs in enumerate(other._leaves):
             ours = self._leaves[branch]
@@ -200,8 +203,8 @@ def branch_of(key: bytes, seed: int) -> int:
 
 
 def root_after(root: bytes, seed: int, changes: Iterable[tuple[bytes, int, int]]) -> bytes:
-    """The root that a tree with this root and seed would have after these changes. Each has the
-    arguments of ``Tree.replace``."""
+    """The root that a tree with this root and seed would have after these changes. Each change is a
+    tuple of the arguments of ``Tree.replace``."""
     difference = Tree(seed)
     for change in changes:
         difference.replace(*change)
