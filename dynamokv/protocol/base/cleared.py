@@ -6,17 +6,18 @@ the ring). The mark names a key prefix, and the *epoch* (version) of the topolog
 Readers apply the marks: Paxos passes the registers that it reads through ``emptied``, and a listing
 passes its rows through ``as_listed``.
 
-``clear()`` returns once the members know the mark. If it has to go on without some members, the
-mark lists them as ``absent``.
+``clear()`` returns once the members know the mark. If it has to return without hearing from some
+members, the mark lists those members as ``absent``.
 
 An atomic key is stored as a Paxos *register*: its value, its ballot, and the last requests that
-were applied to it. A ballot begins with the epoch under which it was taken, and ends with the actor
-id that identifies its proposer. So a mark of epoch 7 hides a value that was written under a ballot
-of epoch 6, but not one of epoch 7. No clock takes part.
+were applied to it. A ballot begins with the epoch at which its proposer chose it, and ends with the
+proposer's actor id. So a mark of epoch 7 hides a value that was written under a ballot of epoch 6,
+but not a value of epoch 7. Clocks play no part in this.
 
 A key that a transaction holds has an *intent* as its value: the old and the new value, and whether
-the transaction has committed. A mark clears these values, and never the intent itself. The intent
-may be the only record of a commit, without which the transaction's other keys would be undone.
+the transaction has committed. A mark clears the two values, but never the intent itself. The intent
+may be the only record of a commit, and without that record the transaction's writes to its other
+keys would be undone.
 """
 
 from __future__ import annotations
@@ -64,17 +65,18 @@ def emptied(
     clearing = _clearing(marks, key, register.ballot)
     if not clearing:
         return register
-    # ``without_values`` leaves nothing of a plain value, and of an intent all but its values.
+    # ``without_values`` empties a plain value. Of an intent, it removes only the two values.
     register = register._replace(content=without_values(register.content), expires_ms=0)
-    # A retry that is found among the applied requests is told that it has succeeded. That answer is
-    # still right if this member wrote the register, and the clear waited for this member (which is
-    # then not ``absent``).
+    # The register lists the requests that were applied to it, and a retry that is found in the list
+    # is told that it has succeeded. That answer is still right if this member wrote the register,
+    # and the clear waited for this member (so the mark does not list it as ``absent``).
     if register.ballot.endswith(actor) and not any(node_id in mark.absent for mark in clearing):
         return register
     # Any other writer may have missed the mark, and applied a request after the clear had returned.
     # The mark hides that write, so it must not be reported as a success: drop the list.
-    # ``youngest_ms`` is the latest time at which any of its requests began. It is kept as
-    # ``crowded_ms``: a retry of a request that began by then is told that its outcome is unknown.
+    # ``youngest_ms`` is the latest time at which any of the listed requests began. That time is
+    # kept as ``crowded_ms``, so that a retry of a request that began by then is told that its
+    # outcome is unknown.
     return register._replace(applied=b"", crowded_ms=register.youngest_ms())
 
 
@@ -89,8 +91,9 @@ def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
 
 
 def as_saved(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
-    """Return a record as a backup reads it: ``as_listed``, but a cleared intent keeps its commit,
-    on which keys in other buckets may depend."""
+    """Return a record as a backup reads it. This is like ``as_listed``, except that a cleared
+    intent still says whether its transaction has committed. Keys in other buckets may depend on
+    that."""
     if not is_marked(marks, key):
         return record
     versions, context = records.decode(record)

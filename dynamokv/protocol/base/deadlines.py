@@ -15,15 +15,17 @@ UNKNOWN: Final = -inf
 class Deadlines:
     """The earliest deadlines of one process, in the clock's monotonic seconds.
 
-    A *mechanism* is a background job, such as repair. ``MemberNode.next_deadline`` asks all of them
-    when they are due, and caches the result here. Gets and puts are frequent and seldom cause such
-    work, so they leave the cache valid. A mechanism that does get work from one calls ``report``.
+    A *mechanism* is a background job, such as repair. ``MemberNode.next_deadline`` asks each
+    mechanism when it is next due, and caches the earliest time here. Gets and puts are frequent and
+    seldom cause background work, so they do not invalidate the cache. If a get or a put does give a
+    mechanism work, that mechanism must call ``report``.
 
     Attributes:
         background: no mechanism is due before this.
-        idle_until: no mechanism and no request is due before this. A runtime whose timer comes
-            earlier need not ask the core for its next deadline.
-        beat_origin: the time of one probe of the failure detector. Periodic jobs align with it.
+        idle_until: no mechanism and no request is due before this. If the runtime's timer is
+            already set to an earlier time, the runtime need not ask the core for its next deadline.
+        beat_origin: a time at which the failure detector probes its peers. Periodic jobs count
+            their intervals from this time, so that they run together with a probe.
     """
 
     def __init__(self) -> None:

@@ -5,7 +5,8 @@ carries effects out in the order given, and reports their results as further eve
 tuples: they are made by the million, and tests compare them.
 
 Most events are *completions*. The core attaches one to a write, as in ``Write(rows, Written(7))``,
-and gets it back unchanged once the rows are durable. So its fields are the core's notes to itself.
+and gets it back unchanged once the rows are durable. So the fields of a completion are the core's
+notes to itself.
 
 The descriptions below use these terms:
 
@@ -49,12 +50,11 @@ class Origin(NamedTuple):
 
 
 class AcknowledgedRecords(NamedTuple):
-    """The records that a coordinator is about to acknowledge to its client, and who has them.
-
-    Read leases use this to decide whether the reply has to wait for a holder that lacks them.
+    """The records that a coordinator is about to acknowledge to its client, and who has them. If
+    the holder of a read lease lacks these records, the reply may have to wait for that holder.
 
     Attributes:
-        confirmed: the owners that have stored the records, or hold them.
+        confirmed: the owners that have stored the records, or already had them.
         awaited: the owners that were asked, and have not answered yet.
         is_read: the request has read the records.
         is_new: the request has written them.
@@ -76,8 +76,8 @@ class Coordinated:
 
     Attributes:
         id: the request id of its latest attempt.
-        turn: when its timer fires next.
-        sent: the effects of that attempt, kept for retransmission.
+        turn: when the request's timer fires next.
+        sent: the effects of the latest attempt, kept for retransmission.
     """
 
     sent: Sequence[Effect] = ()
@@ -180,8 +180,8 @@ class TopologyStored(NamedTuple):
 
 
 class BallotStored(NamedTuple):
-    """The ballot of this node's next attempt to change the topology is durable, so no later attempt
-    repeats it."""
+    """The Paxos ballot of this node's next attempt to change the topology is durable, so no later
+    attempt can use the same ballot."""
 
     prepare: RingPrepare
 
@@ -205,8 +205,8 @@ class IdentityStored(NamedTuple):
 class CopiesStored(NamedTuple):
     """The partitions that this member has copied as their new owner are durable.
 
-    ``marks`` maps each to the epoch at which the present stage of its move began. If the move has
-    changed during the write, the epochs differ, and the entry is ignored.
+    ``marks`` maps each partition to the epoch at which the present stage of its move began. If the
+    move has changed during the write, that epoch is outdated, and the entry is ignored.
     """
 
     marks: dict[int, int]
@@ -240,8 +240,10 @@ class TableBuilt(NamedTuple):
 
 class TableInstalled(NamedTuple):
     """The result of ``InstallTable``. If it is not ``done`` and there is no error, the store asks
-    for a later attempt. ``staged``: the keys in its ranges with a write that is still queued. Such
-    a write was made without the table's row, and would overwrite it."""
+    for a later attempt.
+
+    ``staged`` lists the keys in the table's ranges for which a write is still queued. Such a write
+    was prepared without knowledge of the table's row for that key, and would overwrite that row."""
 
     done: bool
     staged: Sequence[bytes] = ()
@@ -249,8 +251,9 @@ class TableInstalled(NamedTuple):
 
 
 class ChangesStored(NamedTuple):
-    """A page of rows that were written during a stream is durable, or the disk refused it.
-    ``following``: where the next page begins; empty if none is to follow."""
+    """The new owner of a partition has stored a page of the rows that changed while the partition
+    was streamed, or its disk has refused the page. ``following`` is where the next page begins, and
+    is empty if no page is to follow."""
 
     id: int
     following: bytes
@@ -289,8 +292,9 @@ class PromisesStored(NamedTuple):
 
 
 class Confirm(NamedTuple):
-    """This replica has stored a coordinator's ``request``. Its ``answer`` is released once no copy
-    that this member has lent under a read lease can show an older value."""
+    """This replica has stored a coordinator's ``request``. Other processes may have borrowed copies
+    of the same keys from this member, to read them locally. The ``answer`` is released once none of
+    these copies can show an older value."""
 
     request: Any
     answer: Send | PromiseStored
@@ -334,7 +338,7 @@ class WriteBarrier(NamedTuple):
 
     During a collection, a *fence* keeps old writes out of a partition. Fences are numbered, and
     ``drawn`` is the highest number that had been given out when the message arrived. A fence with a
-    higher number was set later, so it has not protected the whole wait.
+    higher number was set later, so it has not kept writes out for the whole time since then.
     """
 
     peer: bytes
@@ -343,8 +347,9 @@ class WriteBarrier(NamedTuple):
 
 
 class SeedResolved(NamedTuple):
-    """The name server has other addresses for a seed. ``addresses``: those of the processes behind
-    its name, or only the seed itself if it stands for one process."""
+    """The name of a seed now resolves to other addresses. ``addresses`` are those of the processes
+    behind the name. If the name stands for a single process, ``addresses`` has only the seed
+    itself."""
 
     seed: str
     addresses: tuple[str, ...]
@@ -393,7 +398,7 @@ Completion: TypeAlias = (
     | WriteBarrier
     | WriteCleanShutdown
 )
-"""The events that an effect names, and that come back when it has ended."""
+"""The events that the core attaches to an effect, and gets back when that effect has ended."""
 
 Event: TypeAlias = (
     Request
@@ -584,8 +589,8 @@ class DiscardTable(NamedTuple):
 
 
 class Requeue(NamedTuple):
-    """Process this event again after the effects before this one: what it waited for has
-    arrived."""
+    """Process this event again, once the preceding effects are carried out. The event had been put
+    aside, and what it waited for has now arrived."""
 
     event: Received | Request | StandIn
 

@@ -23,8 +23,9 @@ class Mechanism:
 
     Attributes:
         handlers: the handlers of its messages, by type. Each gets the peer and the message.
-        gated: the same for requests that are served only if their sender agrees with this member
-            on who owns the data. These handlers also get the node's state, as their first argument.
+        gated: like ``handlers``, but for requests that are served only if their sender agrees with
+            this member on who owns the data. These handlers also get the node's state, as their
+            first argument.
         events: the handlers of the results of its own effects, such as a finished write, by type.
         due: when ``tick`` has something to do, in the clock's monotonic seconds. It is a float, and
             may be an attribute or a property. The node reads it after ticks and background events.
@@ -51,7 +52,8 @@ class Mechanism:
         """The connection to a peer broke. ``state.peers.up`` shows that already."""
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        """The topology is new. These partitions have other owners or moves."""
+        """The topology, the record of members and owners, has changed. For the partitions in
+        ``changed``, the owners or the state of a move are different now."""
 
     def forget(self, ticket: int) -> list[Effect]:
         """The application no longer waits for this call."""

@@ -35,10 +35,12 @@ def nearest(ring: RingMap, round_trips: RoundTrips, peers: Sequence[NodeId]) -> 
 
 
 def delegates(ring: RingMap, peers: Peers, partition: int) -> dict[str, NodeId]:
-    """For each region, the owner that compares this partition with other regions: the first one
-    that is up. One with a full disk is the last resort, because it cannot store repairs.
+    """For each region, its *delegate*: the owner that compares this partition with other regions.
+    That is the region's first owner that is up. An owner with a full disk is the last resort,
+    because it cannot store repairs.
 
-    Each member judges that for itself. If they disagree, two delegates only repeat work.
+    Each member works out the delegates for itself. If members disagree, a region may have two
+    delegates, which only repeats some work.
     """
     up = [owner for owner in ring.owners_of(partition) if owner in peers.up]
     by_region = ring.record.by_region(up).items()

@@ -18,26 +18,29 @@ class Peers:
 
     Attributes:
         linked: those with a working connection.
-        connecting: those that a client begins to connect to, and until when it waits for that.
+        connecting: those to which a client has begun to connect, each with the time until which the
+            client waits for the connection.
         link_has_failed: asks the transport whether a link is neither up nor being connected.
         up: linked members that the failure detector trusts. Requests are sent to these.
         slow: members of ``up`` that are asked last where there is a choice.
         late: those whose answers were late since the failure detector last checked. The dict
             serves as an ordered set.
-        full: those whose disks refuse writes, this one included. Their peers count them as slow.
-        stalled: those whose disks do not answer, this one included.
+        full: those whose disks refuse writes, which may include this member. Their peers count them
+            as slow.
+        stalled: those whose disks do not answer, which may include this member.
         withdrawn: the stalled members that are not asked, because the other owners can do without
             them. They also count as ``full``.
         stopping: those that have announced their shutdown, and the time by which it should be over.
         in_doubt: those that have said that they may have lost writes.
-        unheard: the peers that have not yet said how far this member had written before its
-            restart. Their answers show whether this member has started from an outdated disk.
+        unheard: the peers that have not yet told this member which of its writes from before its
+            restart they have seen. Their answers show whether this member has started from an
+            outdated disk.
         displaced: those at whose address some other process gave the latest answer.
         seen_up: those that have been up before.
         greeted_by: those whose own connection to this process has worked.
-        changed_at: when each last went down or came up. A new topology counts as a change of all
-            that are up.
-        returned: when each that was unreachable came back.
+        changed_at: when each member last went down or came up. A new topology resets this time for
+            all members that are up.
+        returned: for each member that was unreachable, the time at which it came back.
         seeds_were_removed: all seeds of this client are processes that the ring no longer has.
     """
 
@@ -62,7 +65,8 @@ class Peers:
         self.seeds_were_removed = False
 
     def on_new_topology(self, members: Iterable[NodeId], now: float) -> None:
-        """Keep ``changed_at`` for these members only. One that is down keeps its time."""
+        """Drop former members from ``changed_at``, and set the time of the given members to
+        ``now``. A member that is down keeps its earlier time."""
         away = {peer: at for peer, at in self.changed_at.items() if peer not in self.up}
         self.changed_at = {peer: away.get(peer, now) for peer in members}
 

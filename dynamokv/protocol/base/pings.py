@@ -1,8 +1,8 @@
 """Measures round trips to members, in a process that runs no failure detector: a client, or a
 member that is still joining.
 
-The ping is the question for a member's feature level (its protocol version). A member answers
-it at once, and each connection begins with it anyway.
+As its ping, a process asks for the member's feature level (its protocol version). A member answers
+that question at once, and each connection begins with it anyway.
 """
 
 from __future__ import annotations
@@ -38,8 +38,9 @@ class Pings:
         asked = self._asked.get(member)
         if not asked:
             return []
-        # An answer names no question, but a connection keeps their order, so take the oldest. If
-        # that one was lost, the time is too long, which does no harm.
+        # An answer does not say to which ping it belongs. But a connection keeps messages in order,
+        # so take the oldest ping. If that ping was lost, the measured time is too long, which does
+        # no harm.
         is_unsure = state.round_trips.measure(member, state.clock.monotonic() - asked.pop(0))
         return self.note_sent([Send(member, state.features.question)]) if is_unsure else []
 
@@ -48,8 +49,9 @@ class Pings:
         self._asked.pop(member, None)
 
     def upkeep(self, activity: int) -> list[Effect]:
-        """Once a second, ping one member in turn, and those whose round trips seem to rise.
-        ``activity``: a number that changes with each call of the application."""
+        """Called once a second. Ping the next member in rotation, and every member whose round
+        trips seem to rise. ``activity`` is a number that changes with each call of the
+        application."""
         state = self._state
         if activity == self._activity:
             return []  # an idle client sends nothing

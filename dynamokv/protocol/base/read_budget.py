@@ -8,11 +8,12 @@ hold for all of them:
       rows alone would fail with large values, and one on bytes with a slow disk.
     - A page has at least one row, so every task makes progress.
     - A page also ends at a *cold* row, one that is not in memory, which is then fetched in the
-      background. If that is its first row, it raises ``WouldBlock``, and the task tries again
-      later.
-    - Some engines cannot tell which rows are cold. Then all tasks together wait for the disk during
-      at most ``DISK_SHARE`` of the time. A task that has waited *rests* until the total is within
-      that share again. Later reads of other tasks do not prolong its rest, so none starves.
+      background. If the page's first row is cold, ``page`` raises ``WouldBlock``, and the task
+      tries again later.
+    - Some engines cannot tell which rows are cold, so a read may block the loop. All tasks together
+      may then wait for the disk during at most ``DISK_SHARE`` of the time. A task that has waited
+      *rests* until the total is within that share again. Later reads of other tasks do not prolong
+      its rest, so no task starves.
 
 The *background rate* is the token bucket that each task asks for a turn before it moves data. A
 resting task gets no turn. A task that only answers a peer's requests has its answer held back
@@ -41,11 +42,12 @@ STEP_SECONDS: Final = 0.005
 PAGE_SECONDS: Final = 0.0005
 ROW_SECONDS: Final = 8e-6
 BYTE_SECONDS: Final = 1e-9
-"""What a page, and each of its rows and bytes, may take from memory. Any further time counts as
-waiting for the disk."""
+"""How long reading from memory may take: for a page, and in addition for each of its rows and
+bytes. Any further time counts as waiting for the disk."""
 
 DISK_SHARE: Final = 1 / 5
-"""With the work on the rows, that leaves requests about three quarters of the loop's time."""
+"""The share of the time in which background tasks may wait for the disk. After the tasks' work on
+the rows is added, about three quarters of the loop's time are left for requests."""
 
 BURST_SECONDS: Final = 0.1
 """Tasks may save up their unused share of this much time, so that a single slow read causes no
@@ -70,9 +72,10 @@ class RowPage(NamedTuple):
 
     Attributes:
         is_last: no row follows. If it is false, the next page may still be empty.
-        cost: the number of small rows in memory that take as long. A step that reads several short
-            pages subtracts it from its budget of rows.
-        is_cold: it has ended at a cold row, so its iterator is of no further use.
+        cost: the work of reading this page, expressed as the number of small rows that could be
+            read from memory in the same time. A step that reads several short pages subtracts each
+            cost from its budget of rows.
+        is_cold: the page has ended at a cold row, so its iterator is of no further use.
     """
 
     rows: list[tuple[bytes, bytes]]
@@ -87,10 +90,11 @@ class RowPage(NamedTuple):
 
 
 class ReadBudget(Mechanism):
-    """The background reads of one member. A task has the same name as for the background rate.
+    """The background reads of one member. The methods take a ``task``, which is the name under
+    which that task asks the background rate for its turns.
 
     Args:
-        deadlines: is told when the next held message is due.
+        deadlines: is told when the next message that ``paced`` holds back is due.
         rows: the store's rows in memory.
     """
 
@@ -125,7 +129,8 @@ class ReadBudget(Mechanism):
         # Within ``attempt``, a cold row raises ``WouldBlock`` instead of waiting for the disk.
         taken, size, is_last, is_cold = self._rows.attempt(self._take, rows, count, size_bytes)
         self.charge(task, began, len(taken), size)
-        # The part of a step that this page has used up. A whole one is ``TREE_STEP_ROWS`` rows.
+        # The fraction of a step that this page has used up. A whole step counts as
+        # ``TREE_STEP_ROWS`` rows.
         share = max(size / STEP_BYTES, (self._clock.monotonic() - began) / STEP_SECONDS)
         return RowPage(taken, is_last, max(len(taken), int(share * limits.TREE_STEP_ROWS)), is_cold)
 
@@ -142,8 +147,9 @@ class ReadBudget(Mechanism):
         try:
             for row in rows:
                 if not taken:
-                    # The time counts from the first row. A scan has read whole blocks for it, and
-                    # would otherwise read them again for each of their rows.
+                    # The time counts from the first row. To find that row, a scan has read whole
+                    # blocks of the store's files. If that time counted, a page could end after one
+                    # row, and the same blocks would be read again for each row.
                     ends_at = monotonic() + STEP_SECONDS
                 taken.append(row)
                 size += len(row[1])
@@ -166,7 +172,8 @@ class ReadBudget(Mechanism):
         *,
         heads: bool = False,
     ) -> RowPage:
-        """A page of the first of these keys, each with its record, or ``b""`` if it has none.
+        """Read a page of single keys, from the start of ``keys``. Each row has the key's record, or
+        ``b""`` if there is none.
         ``heads``: ``read`` mostly needs only the records' metadata, and not their values."""
 
         def rows() -> Iterator[tuple[bytes, bytes]]:
@@ -198,8 +205,8 @@ class ReadBudget(Mechanism):
                 self._rate.rest(now, task, self._paid_at)
 
     def paced(self, task: Hashable, sends: list[Effect]) -> list[Effect]:
-        """Return these messages, or send them after the task's rest. To their receiver, that is
-        the same as a slow network."""
+        """Return these messages, unless the task is resting. In that case return nothing, and let
+        ``tick`` send them after the rest. To their receiver, that is the same as a slow network."""
         if not self._rate.is_resting(self._clock.monotonic(), task):
             return sends
         self._held.append((self._paid_at, sends))

@@ -29,12 +29,12 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import Message, Refresh
 
 Subject = TypeVar("Subject")
-"""What a call is about, such as a partition or a peer. Its caller finds it by that."""
+"""What a call is about, such as a partition or a peer. A caller looks up its calls by subject."""
 
 ANY_LEADER: Final = NodeId(b"any leader")
-"""The peer of a request that its caller sends to whichever member leads at the time. Several may
-answer, so such a call is the only kind with several outcomes: it reports every answer, until it is
-cancelled."""
+"""Stands for the peer, if the caller sends its request to whichever member is the leader at the
+time. Several members may answer, so such a call is the only kind with several outcomes: it reports
+every answer, until it is cancelled."""
 
 DEADLINE: Final = attrgetter("deadline")
 
@@ -53,7 +53,7 @@ RpcResult = Message | NoAnswer
 @dataclass(slots=True, eq=False)
 class Rpc(Generic[Subject]):
     """One request to one peer. Each of its ``tries`` waits for ``seconds``. ``deadline`` ends the
-    present try, and ``timeouts`` counts those that have ended."""
+    present try, and ``timeouts`` counts the tries that have timed out."""
 
     caller: RpcCaller[Subject]
     subject: Subject
@@ -67,7 +67,8 @@ class Rpc(Generic[Subject]):
 
 
 class RpcCaller(Generic[Subject]):
-    """One mechanism's part of the table. It has at most one open call for each subject.
+    """The calls that one background job has in the ``RpcTable``. It has at most one open call for
+    each subject.
 
     Args:
         on_outcome: gets a call that has ended, and its outcome. The answer may be of any type.
@@ -132,7 +133,7 @@ class RpcTable(Mechanism):
     """The open calls of all callers. The member passes it answers, ticks and broken connections.
 
     Attributes:
-        open: by request id and peer, so that an answer from another peer finds no call.
+        open: the calls, by request id and peer, so that an answer from another peer finds no call.
     """
 
     def __init__(self, clock: Clock, deadlines: Deadlines) -> None:
@@ -177,5 +178,6 @@ class RpcTable(Mechanism):
 
 
 def _is_open(call: Rpc[Any]) -> bool:
-    """Checked just before each outcome, because the handler of one call may cancel others."""
+    """Whether a call is still open. This is checked just before each outcome is reported, because
+    the handler of one call may cancel others."""
     return call.caller.open.get(call.subject) is call

@@ -1,8 +1,9 @@
 """Replication lag: the writes that a coordinator has sent, and an owner has not acknowledged.
 
-A write at ``LOCAL_QUORUM`` is answered before it reaches the other regions, and only owners that
-are known to be unreachable get hints. So nothing else remembers a write that waits on a slow link,
-or is lost with it. Only rings with several regions keep this account, and only in memory.
+A write at ``LOCAL_QUORUM`` is answered before it reaches the other regions, and hints are kept only
+for owners that are known to be unreachable. So without this module, nothing would remember a write
+that is delayed on a slow link, or is lost when that link breaks. Only rings with several regions
+track their writes here, and only in memory.
 
 A write is *sent* until the owner acknowledges it. It is *lost* if it is refused, its link breaks,
 or its acknowledgement is overdue. Anti-entropy is then asked to compare the partition with that
@@ -21,8 +22,8 @@ from dynamokv.records.keys import partition_of
 from dynamokv.types import NodeId
 
 OVERDUE_SECONDS: Final = 10.0
-"""An acknowledgement is awaited for this long, as is the success of a comparison. Repairing sooner
-would send records again that only wait on a slow link."""
+"""An acknowledgement is awaited for this long, as is the success of a comparison. An earlier repair
+would resend records that are merely delayed on a slow link."""
 
 Replica: TypeAlias = tuple[NodeId, int]
 """An owner and a partition."""
@@ -35,7 +36,8 @@ class UnacknowledgedWrites:
         self._ring = ring
         # By owner and request id: when a write was sent, and its keys.
         self._sent: dict[tuple[bytes, int], tuple[float, Sequence[bytes]]] = {}
-        # When the oldest lost write was sent: before its comparison is scheduled, and afterwards.
+        # For each replica, when its oldest lost write was sent. An entry is in ``_lost`` until its
+        # comparison is scheduled, and in ``_repairing`` afterwards.
         self._lost: dict[Replica, float] = {}
         self._repairing: dict[Replica, float] = {}
         self._retry_at = 0.0
@@ -60,7 +62,8 @@ class UnacknowledgedWrites:
         self._lose([(owner, id) for owner, id in self._sent if owner == peer])
 
     def on_compared(self, owner: NodeId, partition: int) -> None:
-        """A comparison has succeeded: the owner has all that this node had when it began."""
+        """A comparison has succeeded: the owner now has every write that this node had when the
+        comparison began."""
         self._repairing.pop((owner, partition), None)
 
     def due_comparisons(
