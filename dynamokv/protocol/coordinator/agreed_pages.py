@@ -1,5 +1,6 @@
-"""Pages of a key listing or a backup from one replica: a digest read (as in Cassandra) whose
-digests are the roots of Merkle trees.
+"""Reads a page of a key listing or a backup from a single replica, after checking that a quorum of
+the replicas agrees. This is a digest read (as in Cassandra), whose digests are the roots of Merkle
+trees.
 
 One owner may have missed writes, so a listing needs a quorum. But if each owner of the quorum sends
 its rows, every row is read twice and has to be merged. Comparing Merkle roots is much cheaper. If a
@@ -10,8 +11,8 @@ A *fingerprint* is a keyed hash of a root. A backup stores it with the partition
 next backup skips the partition if its fingerprint is the same.
 
 The coordinator of a scan (``scan.py``) gets its own roots from ``roots_of``, and asks the other
-owners through a ``Comparison``. It then calls ``read`` for the partitions before the first one that
-differs.
+owners through a ``Comparison``. It then calls ``read`` for the leading partitions, up to the first
+partition whose roots differ.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ some 4 ms of work. It shrinks when background work is throttled."""
 
 
 def roots_of(state: NodeState, partitions: Iterable[int]) -> dict[int, bytes]:
-    """The local Merkle roots of these partitions. They end before the first partition that this
-    node does not replicate, or has no tree for."""
+    """The local Merkle roots of these partitions. The result stops before the first partition that
+    this node does not replicate, or has no tree for."""
     roots = {}
     for partition in partitions:
         root = state.trees.root(partition)
@@ -66,23 +67,25 @@ class Comparison:
         )
 
     def on_answer(self, peer: NodeId, answer: SameRoots) -> None:
-        # A partition is equal only if each asked owner lists it. An owner that has no tree for it
-        # does not list it.
+        # A partition counts as equal only if every asked owner lists it in its answer. An owner
+        # that has no tree for a partition does not list it.
         self._differing |= {*self._asked[peer]}.difference(answer.partitions)
 
     def end(self, prefix: bytes) -> int:
         """The first partition in which this node cannot list the names with this prefix alone,
         because another owner's root differs, or the comparison is outdated."""
         end = min(self._differing, default=max(self._roots) + 1)
-        # Only these partitions will be read.
+        # Only the partitions that have keys with this prefix will be read.
         filled = self._state.trees.with_prefix(range(min(self._roots), end), prefix)
         return next((it for it in filled if self._is_outdated(it, prefix)), end)
 
     def _is_outdated(self, partition: int, prefix: bytes) -> bool:
-        """Whether the local tree was dropped after the comparison, or an atomic key may have
-        changed. It does no harm if a page shows a later write of an ordinary key. But a later write
-        of an atomic key may be a Paxos proposal that is never chosen, so the page must show what
-        the quorum has agreed on."""
+        """Whether the comparison of this partition is no longer valid: the local tree has been
+        dropped since, or an atomic key may have changed.
+
+        It does no harm if a page shows a later write of an ordinary key. But a later write of an
+        atomic key may be a Paxos proposal that is never chosen, so the page must show what the
+        quorum has agreed on."""
         reader = self._state.reader
         trees = self._state.trees
         if partition not in trees.by_partition:
@@ -93,7 +96,8 @@ class Comparison:
         # The range has no atomic keys, or this node alone is the quorum.
         if first >= end or not self._asked:
             return False
-        # A write of this range that is under way may be in the rows before it changes the root.
+        # A write that is under way may already show in the rows, although the root has not changed
+        # yet.
         if reader.is_changing(first, end):
             return True
         if trees.root(partition) == self._roots[partition]:
@@ -121,8 +125,8 @@ def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, in
     pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
     whole = content == Content.RECORDS
     # A listing can leave out tombstones, because it is not merged with another copy whose older
-    # values they would have to hide. Expired keys stay in it. Otherwise a member whose clock is
-    # ahead would hide live keys from ``clear()``.
+    # values they would have to hide. But expired keys stay in the listing. Otherwise a member whose
+    # clock is ahead would hide live keys from ``clear()``.
     return read_partitions(
         state, scan, filled, pages, with_values=whole, skips_deleted=content is None
     )

@@ -4,9 +4,10 @@ peer.
 Grouping is pure and runs in the caller's process, where the topology is known. Each group succeeds
 or fails on its own, and one invalid key fails alone.
 
-A process that does not own a key forwards its puts to an owner. If write quorums overlap, any owner
-will do (``OVERLAPPING``). At lower levels it has to be each key's first owner, or a later put
-could miss an earlier one. So those puts are also grouped by their first owner.
+A process that does not own a key forwards its puts to an owner. At a consistency level at which any
+two write quorums overlap (``OVERLAPPING``), any owner will do. At lower levels, every put of a key
+has to go to that key's first owner, or a later put could miss an earlier one. So those puts are
+also grouped by their first owner.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ def first_owner(state: ProcessState, name: bytes) -> NodeId:
 
 
 def common_owners(state: ProcessState, name: bytes, put_level: int | None = None) -> Hashable:
-    """The grouping key that ``group`` uses: two names can share a request if it is equal for
-    both. It is ``None`` if all names can."""
+    """The value by which ``group`` groups names: two names can share a request if this value is the
+    same for both. It is ``None`` if all names can share a request."""
     any_owner_will_do = put_level is None or put_level in OVERLAPPING
     # ``shared_owners`` is set if all partitions have the same owners. ``owns_all``: this member is
     # one of those, so it coordinates all puts itself, and the first owner does not matter.
@@ -52,8 +53,8 @@ def group(
         sizes: bytes that each name adds to the message (its value).
         put_level: the consistency level, if the names are written.
     """
-    # The owners of a moving partition include its next owners, so its keys are grouped apart from
-    # those of a partition that has the same owners and stays.
+    # While a partition moves, its tuple of owners also carries the next owners. So its keys are not
+    # grouped with those of a partition that has the same owners but is not moving.
     by_owners: defaultdict[object, list[int]] = defaultdict(list)
     if names and common_owners(state, names[0], put_level) is None:
         by_owners[None] += range(len(names))

@@ -12,16 +12,17 @@ an ordinary record whose siblings, its *parts*, are of three kinds:
 - A *base* is the sum of all shares that closed before a time, its *cut*. To *fold* is to replace
   closed shares with a base, so that the record stays small.
 - A *reset* replaces all parts that it has seen. It has a cut too, just after its own time, and no
-  base with an earlier cut counts. For each actor it notes an *offset*: the ``total`` and ``time``
-  of the latest share that it saw, and when that ``closes``. If a share of 100 is reset while its
-  actor raises it to 105, the count is 105 - 100.
+  base with an earlier cut counts. For each actor, it notes an *offset*: the ``total`` and ``time``
+  of the latest share that it saw, and the time at which that share ``closes``. The offset is
+  subtracted if the share turns up again. If a share of 100 is reset while its actor raises it to
+  105, the count is 105 - 100.
 
 All times are those of the hybrid logical clock. A partition's *horizon* is a time below which this
-owner holds every write, and no more are made. A version's *dot* is its actor and time.
+owner holds every write, and no new write can be made. A version's *dot* is its actor and time.
 
 An example: the actors a and b have the shares 3 and 4, so the count is 7. An increment of 2 at a
-replaces a's share with 5. Once b's share has closed and the horizon has passed that time, the next
-increment folds it into a base of 4. The count is still the sum of all parts.
+replaces a's share with 5. Once b's share has closed, and the horizon has passed its closing time,
+the next increment folds b's share into a base of 4. The count is still the sum of all parts.
 
 A reset, or a delete, takes two requests. The caller (``api/counters/calls.py``) first reads the
 counter, and then puts with the context of that read. That context may cover shares which the
@@ -32,17 +33,21 @@ and calls ``reset``.
 Rules:
     - An increment replaces only the latest share of its own actor. A member that may have lost a
       write takes a new actor id, so a forgotten total never replaces a larger one.
-    - Only shares that closed before the horizon are folded. An open one could be replaced
-      meanwhile, and would count twice. Both times are hybrid, so clock skew cannot break this.
-    - For each expiry, only the base with the latest cut counts, and only if that cut is not before
-      a reset's. A new base has the horizon as its cut. So nothing is folded until the horizon has
-      passed every cut, or the new base might not count.
-    - An offset stays until its share has closed before the horizon. A reset expires no earlier, so
-      that it is not collected while the old total can still return.
-    - An increment joins the counter's present expiry. The coordinator's copy may lack a creation or
-      a delete, so the merge with its quorum's copies decides. If that gives another expiry, the
-      share is *reissued* before the reply: with a new dot and the same total, so it counts once.
-    - A share with earlier increments is not reissued. They were promised the expiry that they have.
+    - Only shares that closed before the horizon are folded. An open share could be replaced
+      meanwhile, and would then count twice. The closing time and the horizon are both hybrid times,
+      so clock skew cannot break this.
+    - Among bases with the same expiry time, only the base with the latest cut counts, and only if
+      its cut is not before the cut of a reset. A new base has the horizon as its cut. So nothing is
+      folded until the horizon has passed every existing cut, or the new base might not count.
+    - An offset stays until the horizon has passed the time at which its share closes. A reset does
+      not expire before its shares close, so that it is not collected while an old total can still
+      turn up.
+    - An increment takes the counter's present expiry. But the coordinator's copy may have missed
+      the counter's creation or deletion, so the merge with the quorum's copies decides what that
+      expiry is. If the merge gives another expiry, the share is *reissued* before the reply: it is
+      written again with a new dot and the same total, so it counts once.
+    - A share that also contains earlier increments is not reissued, because those increments were
+      acknowledged with the share's present expiry.
 
 The right expiry has to be stored, and cannot be worked out at each read: a share does not tell
 which ``ttl`` came first after a delete, and listings and tombstone collection go by the stored
@@ -80,12 +85,13 @@ class SentIncrement(NamedTuple):
     expires_ms: int
 
     def corrected(self, merged: KeyState, actor: Actor, wall_ms: int) -> Version | None:
-        """Its share in ``merged``, with the expiry that follows from the other parts there.
-        ``None`` if the share stays as it is.
+        """This increment's share in ``merged``, with the expiry that follows from the other parts
+        there. ``None`` if the share stays as it is.
 
         For example, the coordinator has missed the creation of a counter that expires at noon. So
-        it opens a share with the increment's own expiry, one o'clock. ``merged``, which includes
-        the quorum's copies, shows the older share, and the result is the new one, expiring at noon.
+        it opens a share with the increment's own expiry, one o'clock. But ``merged`` includes the
+        quorum's copies, and so has the older share too. The result is then the new share, changed
+        to expire at noon.
         """
         parts = CounterParts(merged.versions)
         sent = self.parts.latest_share(actor)  # the share as the increment has made it
@@ -108,12 +114,12 @@ class SentIncrement(NamedTuple):
         if count_of_others := CounterParts({*merged.versions} - {held}).count(wall_ms):
             expires_ms = count_of_others.expires_ms  # The increment joins the counter.
         elif is_new and not self.parts.sums(self.parts.shares.keys() - {sent}):
-            # The coordinator had no other share or base, not even an expired one. So the share has
-            # joined nothing, and already has the expiry of a new counter.
+            # The coordinator had no other share or base, not even an expired one. So the share did
+            # not take its expiry from another part, and already has the expiry of a new counter.
             return None
         else:
-            # The share may have joined a counter that has since turned out to be deleted or
-            # expired. So the increment creates the counter, with its own expiry.
+            # The share may have taken the expiry of a counter that has since turned out to be
+            # deleted or expired. So the increment creates the counter, with its own expiry.
             expires_ms = self.expires_ms
         return held._replace(expires_ms=expires_ms) if expires_ms != held.expires_ms else None
 
@@ -123,7 +129,8 @@ class CounterWrite:
 
     Args:
         tick: returns a new hybrid time above the given one.
-        horizon: 0 if there is none, as at a fallback member.
+        horizon: the partition's horizon, or 0 if there is none, as at a member that only stands in
+        for the owners.
     """
 
     def __init__(
@@ -152,7 +159,8 @@ class CounterWrite:
                 share = parts.shares[last]  # It is still open, so its total goes on.
                 self._drop([last])
             else:
-                # No shorter than before, so that an actor's shares close, and fold, in order.
+                # The new share stays open at least as long as the last one, so that an actor's
+                # shares close, and are folded, in order.
                 rest_ms = max(2 * wall_ms_of(time - last.dot.time), parts.shares[last].rest_ms)
                 share = Share(opened=time, rest_ms=min(rest_ms, REST_MAX_MS), total=0)
         self._add(time, share._replace(total=share.total + amount).encode(), expires_ms)
@@ -171,20 +179,22 @@ class CounterWrite:
         time = self._next_time()
         parts.merge_reset(read_offsets)
         # ``offsets_after_reset`` brings each actor's offset up to its latest share.
-        # Keep an offset only for a share that may still come back. This actor's own cannot grow any
-        # more: its next increment opens a new one.
+        # Keep an offset only for a share that may still turn up with a higher total. This actor's
+        # own share cannot grow any more, because its next increment opens a new share.
         offsets = {
             actor: offset
             for actor, offset in parts.offsets_after_reset().items()
             if actor != self._actor and offset.closes >= self._horizon
         }
         self._drop({*self.state.versions})
-        # A base's cut is its maker's horizon, and only a horizon above ``time`` proves that the
-        # maker held this reset. Any other base may include shares from before it.
+        # A base's cut is the horizon of the member that made it. Only a horizon above ``time``
+        # proves that the member held this reset. Any other base may include shares from before the
+        # reset, and must not count.
         cut = time + 1
         self._add_reset(time, cut, offsets)
         if count is not None:
-            # As a base, the count does not add up with that of a repeated or concurrent call.
+            # The count is stored as a base. Only one base counts, so the counts of repeated or
+            # concurrent resets do not add up.
             self._add(self._next_time(), FoldedShares(cut, count).encode(), expires_ms)
 
     def _fold(self) -> None:
@@ -195,14 +205,15 @@ class CounterWrite:
         if horizon <= max([parts.cut, *(it.cut for it in parts.bases.values())]):
             return
         closed = {it for it in parts.shares if parts.closes(it) < horizon}
-        # ``sums`` has one total for each expiry: of the base that counts, and of the given shares
-        # less their offsets.
+        # ``sums`` returns one total for each expiry time. It adds the given shares, less their
+        # offsets, to the base that counts.
         has_outdated_bases = len(parts.bases) > len(parts.sums(()))
         if closed or has_outdated_bases:
             self._drop({*closed, *parts.bases})
             for expires_ms, total in sorted(parts.sums(closed).items()):
                 self._add(self._next_time(), FoldedShares(horizon, total).encode(), expires_ms)
-        # An offset stays while an unfolded share is reduced by it, or its share may still come.
+        # An offset stays while it is subtracted from a share that is not folded yet, or while its
+        # share may still arrive from another owner.
         used = {it.dot.actor for it in parts.shares if it not in closed and parts.offset_of(it)}
         offsets = {
             actor: offset

@@ -1,9 +1,10 @@
 """Flow control of a coordinator: bounds what it has sent to each peer without an answer.
 
 Each message that expects an answer takes some of the peer's *credit*, and the answer gives it back.
-A message for which there is no credit is not sent. Its operation is told at once, as if the peer
-were unreachable, so a slow peer cannot make requests pile up. The table of pending requests calls
-``charge`` after each step of an operation that sends something.
+A message for which there is no credit is not sent. The *operation* (the request's state machine)
+that wanted to send it is told at once, as if the peer were unreachable. So a slow peer cannot make
+requests pile up. The table of pending requests calls ``charge`` after each step of an operation
+that sends something.
 """
 
 from __future__ import annotations

@@ -2,15 +2,18 @@
 
 1. The coordinator reads its own copy, if it is one of the key's N owners, and asks other owners.
 2. It waits for R answers. The request's consistency *level* says what R is.
-3. It replies with all versions that are causally unrelated. Then it updates the replicas that
-   answered with less (read repair).
+3. It replies with all versions that no other version has replaced. Then it updates the replicas
+whose answers were out of date (read repair).
 
 Unlike the paper, it asks only R owners at first, itself included. If an answer is late, it asks one
 more (a *hedge*). It sends digests of its own copy, so the usual answer carries no data.
 
 The table of pending requests calls ``start`` and the ``on_`` methods, and the runtime carries out
-the effects that they return. The special cases are in ``read_order`` (owners that are slow, or were
-down), ``own_copy`` (it cannot be read yet) and ``read_set`` (damaged answers, and deleted values).
+the effects that they return. Three modules handle the special cases:
+
+- ``read_order``: owners that are slow, or were down.
+- ``own_copy``: the coordinator cannot read its own copy yet.
+- ``read_set``: damaged answers, and deleted values.
 """
 
 from __future__ import annotations
@@ -45,7 +48,8 @@ COLLECT, REPAIR, POSTPONED = GetStage
 
 
 class GetOp(QuorumOperation[NodeState]):
-    """One ``GetRequest``. It may be a batch, whose keys have the same owners unless these change.
+    """One ``GetRequest``. It may be a batch. The keys of a batch have the same owners, unless the
+    ring changes meanwhile.
 
     Attributes:
         reads: the keys, and the records that each owner has answered with.
@@ -54,11 +58,11 @@ class GetOp(QuorumOperation[NodeState]):
         waiting: owners that were asked and have not answered.
         spare: owners that may still be asked, the preferred ones first.
         version: the version of the ring under which this attempt chose its owners.
-        epoch: that of the topology at the same moment; 0 before the first attempt.
+        epoch: the epoch of the topology at the same moment; 0 before the first attempt.
         replied: the client has its answer, and only the repair is left.
         turn: when the next hedge is due, in the clock's monotonic seconds.
         backoff: seconds between two hedges; it doubles each time.
-        hedges: how many were sent.
+        hedges: how many hedges were sent.
     """
 
     request: GetRequest
@@ -89,8 +93,8 @@ class GetOp(QuorumOperation[NodeState]):
         self.stage = COLLECT
         self.waiting = []
         now = state.clock.monotonic()
-        # A member that has just started may be on an old copy of its disk, so it must not answer
-        # alone yet.
+        # A member that has just started may be running on an outdated copy of its disk, such as a
+        # restored snapshot. So it must not answer alone yet.
         if quorum.needed == 1 and own_copy.fail_if_just_started(state, quorum):
             return self._postpone(now)
         peers: list[NodeId] = []
@@ -133,8 +137,9 @@ class GetOp(QuorumOperation[NodeState]):
         self.spare = self.spare[count:]
         self.waiting += asked
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
-        # Send the version under which the owners were chosen. A member that has lost the key since
-        # then refuses it. With the current version, it would answer, and be counted.
+        # Send the ring version under which the owners were chosen, so that a member that has ceased
+        # to own the key since then refuses the request. If the request had the current version,
+        # that member would answer, and be counted.
         message = self.reads.question(self.id, self.version, budget_ms)
         return [Send(owner, message) for owner in asked]
 
@@ -204,7 +209,8 @@ class GetOp(QuorumOperation[NodeState]):
         return effects
 
     def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:
-        """R is out of reach. A get at a sloppy level goes on from here."""
+        """Fail, because R is out of reach. The subclass for the sloppy levels overrides this, and
+        goes on."""
         return self._end(code, detail)
 
     # --- 3. Reply with the merged versions, and repair stale replicas -----------------------------

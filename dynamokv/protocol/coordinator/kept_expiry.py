@@ -1,4 +1,5 @@
-"""Keeps an extension of an expiry that races with an update of its key.
+"""Makes sure that an extension of a key's expiry is not lost when it races with an update of that
+key.
 
 An *update* writes a new version with the expiry that it has read. A *touch* extends the expiry of
 the version that it has read, and makes no new one. For example, a session expires at 12:00. An
@@ -6,9 +7,9 @@ update and a touch both read it, and the touch extends it to 13:00. The update t
 version with 12:00, and the session would expire an hour before the time that the touch has
 promised.
 
-The quorums of the two writes have an owner in common, which gets one write before the other. So
-both writes carry the flag ``keeps_expiry``. An owner that gets such a write reports its own copy,
-if that copy has another expiry:
+The quorums of the two writes have an owner in common, which gets one write before the other, and so
+can notice the race. Both writes carry the flag ``keeps_expiry``. An owner that gets such a write
+reports its own copy, if that copy has another expiry:
 
 - If the touch came first, the update learns of the later expiry.
 - If the update came first, the touch learns of the new version.
@@ -38,7 +39,7 @@ class KeptExpiry:
     """What the owners have reported to one update or touch.
 
     Args:
-        request: the write. That of an update has ``contexts``, and that of a touch has none.
+        request: the write. An update has ``contexts``, and a touch has none.
         keys: the row key of each name of the request.
     """
 
@@ -48,17 +49,21 @@ class KeptExpiry:
         self._tokens = dict(zip(keys, request.contexts, strict=False))
         # By key, the latest expiry that a touch has promised.
         self._extended_ms = {} if request.contexts else dict.fromkeys(keys, request.expires_ms)
-        self._missed: dict[bytes, bytes] = {}  # by key, the merge of the copies with other writes
+        # By key, the merge of the reported copies that have writes which this request lacks.
+        self._missed: dict[bytes, bytes] = {}
         self._rounds = 0
 
     def note(self, key: bytes, sent: bytes, copy: bytes) -> None:
-        """An owner had this copy when it got the record ``sent``; ``b""`` if it reports none."""
-        # An owner that was not asked for expiries may report the context of siblings instead.
+        """Note the ``copy`` that an owner had when it got the record ``sent``. ``copy`` is ``b""``
+        if the owner has reported none."""
+        # An owner that was not asked for expiries may report the context of its siblings in place
+        # of a record. That raises ``ValueError`` here, and is ignored.
         with suppress(ValueError):
             known = records.check(copy)
             if not dominates(records.context_of(sent), known):
                 self._missed[key] = records.join_records(self._missed.get(key), copy)
-            # A copy that lacks what the writer has read may have the expiry of an older value.
+            # For an update, note a later expiry only if the copy has all that the writer has read.
+            # Any other copy may have the expiry of an older value.
             if key in self._tokens and dominates(known, context_in(self._tokens[key])):
                 newest = next(iter(records.newest_first(copy)), None)
                 expires_ms = newest.expires_ms if newest and not newest.tombstone else 0

@@ -6,16 +6,17 @@ member could recognise, and applied twice, it would undo the writes in between. 
 the records of its keys, with one of three outcomes:
 
 - The put was applied, if a record holds a version with its value and its expiry.
-- It was not applied, if no owner knows any write of the key since the put began. A version vector
-  (*context*) keeps the *dot*, the writer and time, of replaced versions, so it shows an overwritten
-  put too. Only then is the put repeated.
-- Otherwise the outcome is unknown: a later dot may be that of the put.
+- It was not applied, if no owner knows any write of the key since the put began. Only then is the
+  put repeated. Even a put that was overwritten since would show: a record's version vector (its
+  *context*) keeps the writer and time (the *dot*) of replaced versions.
+- Otherwise the outcome is unknown: the key was written since, and that may have been the put.
 
-Reads show only durable writes. So the worker also sends a *barrier*: a delete of an unused key of
-the same partition. Each owner commits in order, so its acknowledgement shows that all writes which
-it had received before are durable.
+Reads show only durable writes, and the put may still be on its way to a disk. So the worker also
+sends a *barrier*: a delete of an unused key of the same partition. Each owner commits in order, so
+its acknowledgement of the barrier shows that all writes which it had received before are durable.
 
-No read shows a copy of the put that is still in the network, or that only a fallback member has.
+The search has a limit: no read shows a copy of the put that is still in the network, or that only a
+fallback member keeps for an absent owner.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ from dynamokv.types import MAJORITIES, SLOPPY, Consistency, NodeId
 from dynamokv.wire import messages as m
 
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedCode.INDETERMINATE)
-"""Failures of a read or a barrier for lack of owners. They may pass, so the search goes on."""
+"""Failures of a read or a barrier for lack of owners. They may be temporary, so the search goes
+on."""
 
 
 def is_lost_put(request: Any, answer: m.Failed) -> bool:
@@ -56,7 +58,8 @@ class Next(Enum):
     ASK = auto()
     """Send the next question."""
     PAUSE = auto()
-    """Send it after a pause: a member that has just begun may not reach the others yet."""
+    """Send the next question after a pause: a member that has just started may not reach the others
+    yet."""
     FINISH = auto()
     """The search is over. Repeat the put for the keys that are not in ``found``, if any."""
     GIVE_UP = auto()
@@ -108,7 +111,7 @@ class LostPutLookup:
         self.found: dict[int, bytes] = {}
         self._level = level
         self._is_barrier_due = False  # the next question is a barrier, and not a read
-        self._has_barrier = False  # one has been acknowledged
+        self._has_barrier = False  # a barrier has been acknowledged
         self._repaired: set[bytes] = set()  # replicas that must acknowledge the next barrier
         self._read_count = 0  # how many names are read so far; large records take several reads
 
@@ -150,7 +153,7 @@ class LostPutLookup:
         if type(answer) is m.Failed and answer.code not in _NOT_YET:
             return Next.GIVE_UP
         # Some owner has not answered. A majority can still show that the put was applied. So begin
-        # again, at a level that depends on the put's:
+        # again. The level of the put (left) decides the level of the new search (right):
         #   ONE                QUORUM
         #   a sloppy level     SLOPPY_QUORUM, which is one of the ``MAJORITIES``
         #   another majority   the same
@@ -163,8 +166,9 @@ class LostPutLookup:
     def _on_read(self, read: m.GetDone) -> Next:
         names = self._put.names
         state = self._state
-        # An answer may have only the first records. With none at all, the search would not advance.
-        # After a sloppy read, the barrier would wait in vain for a majority of the owners.
+        # An answer may have only the first records. If it has none at all, the search would never
+        # advance. And if the read was sloppy (too few owners answered for a strict quorum), the
+        # barrier would wait in vain for a majority of the owners.
         if not read.records or read.sloppy:
             return Next.GIVE_UP
         sealed = zip(read.records, read.seals, strict=True)
@@ -175,8 +179,9 @@ class LostPutLookup:
                 continue
             if context := self._context_if_applied(at, record, seal):
                 self.found[at] = context
-                # The put may be on one replica only. This read repairs the others, and a barrier
-                # waits for that. It also invalidates the copies that are cached under read leases.
+                # The put may be on one replica only. This read repairs the others, and the next
+                # barrier waits for that repair. The barrier also invalidates the copies that are
+                # cached under read leases.
                 self._repaired.update(read.replicas)
             elif self._may_be_applied(at, record):
                 return Next.GIVE_UP
@@ -199,8 +204,8 @@ class LostPutLookup:
         return Next.ASK
 
     def _context_if_applied(self, at: int, record: bytes, seal: bytes) -> bytes:
-        """The context for the caller, if the record holds the put, and nothing that the put
-        replaces. Otherwise it is empty."""
+        """The context to return to the caller, if the record holds the put's version and none of
+        the versions that the put replaces. Otherwise the result is empty."""
         token = self._token(at)
         versions = records.decode(record).versions
         seen = _covered_by([token])
@@ -224,9 +229,9 @@ class LostPutLookup:
         # worker had received before. If the put has no context, an old timestamp is proof enough
         # too.
         earlier = join_contexts(self._earlier, _covered_by([token]))
-        # The entry ``FLOOR`` is no write, but a time up to which the context knows all writes. It
-        # replaces the entries below it. If it hides the put's dot, then the write that raised it is
-        # later still, and is found here instead.
+        # The entry ``FLOOR`` is not a write, but a time up to which the context knows all writes.
+        # It replaces the entries below that time. If the put's dot was among them, then the write
+        # that raised the floor is later than the put, and is found here instead.
         entries = records.context_of(record).items()
         dots = [Dot(actor, time) for actor, time in entries if actor != FLOOR]
         uncovered = [it for it in dots if not covers(earlier, it)]
@@ -257,8 +262,9 @@ class LostPutLookup:
 
 
 def _covered_by(tokens: Iterable[bytes]) -> Context:
-    """The join of the contexts in these tokens. Each dot that it covers was made before they were
-    given out. That holds for any key, because a writer's timestamps rise across all keys."""
+    """The join of the contexts in these tokens. Each dot that the result covers was made before the
+    tokens were given out. That holds even for the dots of other keys, because a writer's timestamps
+    rise across all keys."""
     covered: Context = {}
     for token in tokens:
         own = own_dot(token)

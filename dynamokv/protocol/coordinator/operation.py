@@ -33,18 +33,18 @@ class PendingOperation(Coordinated, Generic[State]):
             different question, so that late answers to the earlier one are ignored.
         origin: who waits for the reply: a peer, or the application in this process.
         turn: when ``on_timer`` is called next, if that is before the deadline.
-        epoch: that of the topology under which it chose its owners; 0 before that.
+        epoch: the epoch of the topology under which it chose its owners; 0 before it has chosen.
         is_light: its steps never cause background work, such as repair. So the node may pass it an
             answer without checking for such work afterwards.
         replied: the client has its answer; what is left runs in the background.
         done: nothing is left to do.
         has_failed: its answer is a ``Failed``, which another attempt might avoid.
-        cause: what its ``Failed`` will name, such as an owner that had no room for it.
+        cause: the cause that its ``Failed`` answer will name, such as that an owner had no room.
         sent: what it has sent under its present id, for retransmission.
         stored_bytes: the size of the stored records that it holds after ``start``.
-        is_paced: it has waited for memory already, or is the member's own background request. So it
-            is not refused just because incoming messages queue up. ``waiting.py`` sets this before
-            the start.
+        is_paced: the request has already waited for memory, or is a background request of the
+            member itself. Such a request is not refused just because incoming messages queue up.
+            ``waiting.py`` sets this before the start.
     """
 
     epoch = 0
@@ -83,8 +83,9 @@ class FastOperation(Coordinated):
     """A read or write on the fast path. It ends with the answers of this node and one other.
 
     It has no event handlers here: ``FastQuorums`` (``fast_path/quorum_of_two.py``) counts its
-    answers. The table sets ``id`` and ``asked`` when it registers the operation, and the code that
-    starts it sets ``yes``. Further attributes mean what those of a ``PendingOperation`` do.
+    answers. The table of pending requests sets ``id`` and ``asked`` when it registers the
+    operation. The code that starts the operation sets ``yes``. The other attributes have the same
+    meaning as in a ``PendingOperation``.
 
     Attributes:
         size, reads: the request's size in bytes, and whether it is a read; for admission control.

@@ -1,8 +1,8 @@
 """The special cases in which a get's coordinator cannot read its own copy yet.
 
 Either the member has only just started, or the row is not in memory. Both cases end within moments.
-So the get (``get.py``) is postponed, and starts again shortly. Each function also notes its reason
-in ``quorum``, for the error at the get's deadline.
+So the get (``get.py``) is postponed, and starts again shortly. Each function also notes the reason
+in ``quorum``, so that the error can name it if the get reaches its deadline.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from dynamokv.protocol.replica.eligibility import JUST_STARTED, READ_ALONE
 
 
 def fail_if_just_started(state: NodeState, quorum: Quorum) -> bool:
-    """Count this node as failed if it is an owner that has only just started, and return whether
-    it is. It must not answer alone: it may run on an old copy of its disk, and no peer has had the
-    time to say so."""
+    """If this node is an owner that has only just started, count it as failed and return True. Such
+    a node must not answer alone: it may be running on an outdated copy of its disk, and no peer has
+    had the time to tell it so."""
     if state.node_id not in quorum.owners or state.health.why_not(READ_ALONE) is not JUST_STARTED:
         return False
     quorum.fail(state.node_id, JUST_STARTED)

@@ -5,8 +5,9 @@ another coordinator. It decides for itself, and returns effects. The table admit
 its request id, restarts it when the ring has changed, and drops it when it is done. Members and
 clients use the same table.
 
-A ``FastOperation`` is a cheaper form for a healthy ring, whose expected answers do not come here.
-Before any other event reaches it, the table converts it into the general, *full* operation.
+A ``FastOperation`` is a cheaper form of an operation, for a healthy ring. The answers that it
+expects bypass this table. Before any other event reaches it, the table converts it into the
+general, *full* operation.
 
 A request enters by ``start``, or by ``enter`` if it is a fast one. ``reply``, ``fail`` and ``tick``
 pass it its events, and ``_account`` follows each step. An operation that is ``done`` leaves by
@@ -16,8 +17,8 @@ The table also keeps the accounts of the overload protection. Admission control 
 and the bytes of pending requests, so each request counts there from its start to its end. Flow
 control limits the unanswered messages to each peer, so each message holds some of that peer's
 *credit* until it is answered. A read that has replied, and only waits for late answers to do its
-read repair, is *trailing*. It no longer counts among the requests, and is dropped first if memory
-is short.
+read repair, is *trailing*. It no longer counts against the limit on requests, and is dropped first
+if memory is short.
 """
 
 from __future__ import annotations
@@ -44,9 +45,9 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import HEAVY_ANSWERS
 
 LIGHT_LOAD_REQUESTS: Final = 16
-"""With fewer requests in flight, a member refuses none just because incoming messages queue up. The
-queue then has another cause, such as a lack of CPU time or a change of the ring, and refusals would
-not shorten it."""
+"""A member refuses requests if incoming messages queue up, but not while it has fewer than this
+many requests in flight. The queue then has another cause, such as a lack of CPU time or a change of
+the ring, and refusals would not shorten it."""
 
 SWEEP_SECONDS: Final = 2 * limits.UPKEEP_SECONDS
 """Most fast operations get no timer. Instead, ``tick`` *sweeps* the table for those that are due
@@ -63,8 +64,9 @@ class PendingRequests(Generic[State]):
 
     Attributes:
         operations: by request id, in ascending order.
-        by_ticket: the request ids of the application's own requests. The ``origin`` of such a
-            request has an empty ``peer``, and the ticket as its ``id``.
+        by_ticket: the request ids of the application's own requests, by their *tickets*, the
+            numbers by which the runtime knows the calls. The ``origin`` of such a request has an
+            empty ``peer``, and the ticket as its ``id``.
         timers: a heap of times and request ids, with ``_NEVER`` as a sentinel. The entry of a
             request that has ended is removed when it reaches the top.
         retries: the calls that have failed for lack of owners, and wait for another attempt.
@@ -90,7 +92,8 @@ class PendingRequests(Generic[State]):
         first_id = int.from_bytes(state.rng.randbytes(6)) + 1
         state.requests.last_id = first_id
         state.load.queue_delay.run_id = first_id
-        # Reads rotate over the owners from there too, so that members do not rotate in step.
+        # The rotation of reads over the owners starts from the random number too, so that the
+        # members do not all ask the same owner at the same time.
         state.requests.read_turn = first_id
 
     # --- Admission --------------------------------------------------------------------------------
@@ -123,7 +126,7 @@ class PendingRequests(Generic[State]):
         admission = state.load.admission
         refusal = admission.refusal(size, reads=reads)
         while refusal and admission.can_give_way:
-            # Reads that only wait to repair give way to new requests.
+            # Drop a read that only waits to repair, to make room for the new request.
             self._drop_trailing_read(now)
             refusal = admission.refusal(size, reads=reads)
         if refusal and admission.fits_reserve(request, size):
@@ -142,8 +145,8 @@ class PendingRequests(Generic[State]):
             # ``intercept`` withholds a failure from the application if the call will be retried.
             return self.retries.intercept(operation, effects) if operation.has_failed else effects
         self.track(operation, now, size)
-        # ``stored_bytes`` is the size of the records that it has read from the store, and still
-        # holds.
+        # ``stored_bytes`` is the size of the records that the operation has read from the store,
+        # and still holds.
         if operation.stored_bytes > LARGE_RECORDS_BYTES:
             state.load.large_records.hold(operation.id, operation.stored_bytes)
         return self._account(operation.id, operation, effects, now)
@@ -184,8 +187,8 @@ class PendingRequests(Generic[State]):
         load.admission.enter(id, now, operation.size, reads=reads)
         load.credit.take_from(asked, id, (size, now, operation.deadline), fetches=reads)
         if (turn := operation.turn) <= self._swept_until:
-            # Most fast operations end long before their time, so only one that is due before the
-            # next sweep gets a timer. ``idle_until`` is when the node wakes up next.
+            # Most fast operations end long before their ``turn``, so only one that is due before
+            # the next sweep gets a timer. ``idle_until`` is when the node wakes up next.
             heapq.heappush(self.timers, (turn, id))
             if turn < state.deadlines.idle_until:
                 state.deadlines.idle_until = turn
@@ -235,8 +238,9 @@ class PendingRequests(Generic[State]):
         if operation is None:
             return []
         if isinstance(operation, ForwardOp) and operation.asked == [peer]:
-            # Its only coordinator has failed, so it may go to the next owner now. Cancel any
-            # planned restart, which would send it a second time, and could apply a write twice.
+            # The only owner that had this forwarded request has failed, so the request may go to
+            # the next owner now. Cancel any planned restart, which would send the request a second
+            # time, and could apply a write twice.
             self.outdated.pop(id, None)
         operation.cause |= cause & m.NO_ROOM  # Other causes concern only that peer.
         turn = operation.turn
@@ -283,8 +287,8 @@ class PendingRequests(Generic[State]):
     # --- Restarts, when the owners of keys have changed -------------------------------------------
 
     def refresh(self, id: int, peer: bytes, epoch: int) -> list[Effect]:
-        """A peer refused a request, because it knows later owners, of this epoch. Restart the
-        request as soon as this node knows them, too."""
+        """A peer has refused a request, because it has a newer topology, with this epoch, in which
+        the owners have changed. Restart the request as soon as this node has that topology too."""
         operation = self.full_operation(id)
         if isinstance(operation, ForwardOp) and peer not in operation.asked:
             # The refusal is not from the owner that has the request now. That owner may still carry
@@ -317,7 +321,8 @@ class PendingRequests(Generic[State]):
         return effects
 
     def restart_coordinated(self) -> list[Effect]:
-        """Restart the requests that this node coordinates, because its copy no longer counts."""
+        """Restart the requests that this node coordinates, because this node's own copy no longer
+        counts in quorums."""
         coordinated = [it for it in self._all() if not isinstance(it, ForwardOp)]
         return [effect for operation in coordinated for effect in self._restart(operation)]
 
@@ -340,8 +345,8 @@ class PendingRequests(Generic[State]):
 
     def give_up_reads(self) -> list[Effect]:
         """End all reads as if their deadlines had passed, because this node has ceased to be a
-        member. It lacks the ring's secret, which it needs for the checksums of a reply's
-        contexts."""
+        member. It no longer has the ring's secret key, with which a reply's contexts are
+        checksummed."""
         effects: list[Effect] = []
         for operation in self._all():
             if type(operation.request) is m.GetRequest:
@@ -389,7 +394,8 @@ class PendingRequests(Generic[State]):
             effects += self._account(id, operation, operation.on_timer(self.state, now), now)
             if not operation.done and operation.id == id:
                 again = min(operation.turn, operation.deadline)
-                # A ``turn`` that has passed would fire again at once, so the deadline replaces it.
+                # A timer for a ``turn`` that has passed would fire again at once, so use the
+                # deadline instead.
                 heapq.heappush(timers, (again if again > now else operation.deadline, operation.id))
         self._drop_timers()
         return effects
@@ -411,7 +417,7 @@ class PendingRequests(Generic[State]):
             self.state.deadlines.idle_until = at
 
     def _drop_timers(self) -> None:
-        """Drop the earliest timers, up to the first whose request id is still pending."""
+        """Drop the timers of ended requests from the top of the heap."""
         timers = self.timers
         while timers[0][1] not in self.operations and timers[0] is not _NEVER:
             heapq.heappop(timers)
@@ -450,8 +456,8 @@ class PendingRequests(Generic[State]):
             if operation.has_failed:
                 return self.retries.intercept(operation, effects)
         elif operation.replied and operation.id not in state.load.admission.trailing:
-            # The read has just replied, and now only waits to repair. The background rate gets its
-            # latency, and slows background work down if replies take long.
+            # The read has just replied, and now only waits to repair. Its latency is reported to
+            # the rate limiter of background work, which slows that work down if replies take long.
             admission = state.load.admission
             began = admission.trail(operation.id)
             state.load.background_rate.answered(now - began)

@@ -4,10 +4,10 @@ A key's *owners* are the N members that store it, and a request's consistency *l
 of them must answer. No other member counts, so two majorities have an owner in common. Only the
 sloppy levels may make a quorum of other members (``sloppy_quorum.py``).
 
-Some requests need a quorum in each of several *groups*. With regions, a level may ask for one in
-each region. While a partition moves, a quorum is needed among both the old and the new owners, as
-in Raft's joint consensus. Otherwise a read could ask old owners only, and miss a write that has
-settled on the new ones. One answer counts in all groups of its owner.
+Some requests need a quorum in each of several *groups*. With regions, a level may ask for a quorum
+in each region. While a partition moves, a quorum is needed among both the old and the new owners,
+as in Raft's joint consensus. Otherwise a read could ask old owners only, and miss a write that only
+the new owners have. An answer counts in every group to which its owner belongs.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class QuorumResult(Enum):
     LOST = "lost"
 
 
-# An enum member is looked up through its class each time, which costs more than the counting.
+# Plain names for the members: looking one up through its class would cost more than the counting.
 PENDING, WON, LOST = QuorumResult
 
 
@@ -98,9 +98,9 @@ class Quorum:
         return any(why is reason for why in self.failed.values() for reason in reasons)
 
     def count_again(self, coordinator: NodeId) -> list[NodeId]:
-        """Start a new count, in which the other owners that have acknowledged must answer once
-        more. Returns them. A put uses this for its second round, in which they invalidate cached
-        copies."""
+        """Start a new count, and return the owners that must answer again: those that have
+        acknowledged, except the coordinator. A put uses this for the further round in which these
+        owners invalidate cached copies."""
         for owner in self.owners:
             self.fail(owner, "it has not acknowledged the write")
         asked = [owner for owner in self.yes if owner != coordinator]
@@ -152,7 +152,8 @@ class Quorum:
 
     def failed_as(self, id: int, code: FailedCode, detail: str) -> Failed:
         """The ``Failed`` answer to the request with this id, when it ends without reaching its
-        level. Of several groups, it has the numbers of the one that lacks the most answers."""
+        level. If there are several groups, ``needed`` and ``got`` describe the group that lacks the
+        most answers."""
         counts = [
             (needed, sum([owner in self.yes for owner in owners]))
             for owners, needed in self.groups or [(self.owners, self.needed)]
@@ -189,8 +190,9 @@ class Quorum:
                 if needed and abroad.issuperset(owners)
             ]
             if fractions_needed_abroad:
-                # More than half means ``EACH_QUORUM``. Otherwise the level is exactly half of all
-                # owners, and needs one in the ring's first region, which breaks such ties.
+                # More than half means ``EACH_QUORUM``. Otherwise the level asks for exactly half of
+                # all owners, of whom one must be in the ring's first region. That rule breaks the
+                # tie between two halves.
                 is_each = max(fractions_needed_abroad) > 0.5
                 what = "a majority in each region" if is_each else "one in the first region"
                 text += f", but the level needs {what}"
@@ -225,7 +227,7 @@ def quorum_of(
         else:
             groups.append((owners, replicas_needed(level, len(owners))))
     if state.ring.regional and not is_read:
-        # A group that needs no answer makes all replicas receivers of the write.
+        # Add a group that needs no answers, so that the write is sent to all replicas.
         groups += [(replicas_of(owners), 0) for owners in owner_sets]
     return Quorum(*groups[0], groups[1:], state.ring.address_of)
 

@@ -7,8 +7,8 @@
    request's consistency *level* says what W is. Hints do not count, so that R + W > N holds.
 3. It replies with the context of the new version.
 
-A put that fails before anything was sent ends as ``UNAVAILABLE``. Afterwards it ends as
-``INDETERMINATE``: some owner may hold it, and nothing is rolled back.
+A put that fails before anything was sent ends as ``UNAVAILABLE``. A put that fails later ends as
+``INDETERMINATE``: some owner may hold the write, and nothing is rolled back.
 
 The table of pending requests calls ``start`` and the ``on_`` methods, and the runtime carries out
 the effects that they return. Members run the subclass ``PutOp`` (``put.py``), which
@@ -55,7 +55,8 @@ class QuorumPut(QuorumOperation[NodeState]):
         """Begin the put, or refuse it before anything is written."""
         keys, owners = state.ring.locate_all(self.request.names)
         if owners is None:
-            # The ring has changed since the sender made this batch. It groups the names again.
+            # The ring has changed since the sender made this batch. ``REGROUP`` makes the sender
+            # group the keys by their owners again.
             return self._end(FailedCode.REGROUP, "the keys have different owners now")
         if state.node_id not in owners:
             # The sender has mistaken this node for a former member that had the same address. After
@@ -93,9 +94,9 @@ class QuorumPut(QuorumOperation[NodeState]):
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
         """Give each key a new version, whose vector clock covers the versions that it replaces."""
         if state.reader.working_set.may_retry:
-            # If a row is not in memory, the runtime fetches it and repeats this step. That is no
-            # longer possible once versions exist. The hints for unreachable owners will need some
-            # rows later, so load those first.
+            # If a row is not in memory, the runtime fetches it and repeats this step. But the step
+            # must not be repeated once it has made versions. So the rows that the hints for
+            # unreachable owners will need later are loaded now.
             others = [it for it in self.owner_sets[0] if it != state.node_id]
             state.hints.require(filter(state.why_not, others), keys)
         writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)

@@ -2,18 +2,19 @@
 
 In such a bucket, the *items* under one partition key have the same owners, and are ordered by their
 *sort keys*. The coordinator asks R owners for the sort keys in a range, and replies with their
-union. An owner that has missed a delete adds a key too many. So the caller then reads these keys
-(``api/ordered/ranges.py``). That read merges the copies and repairs them, so the listing does
-neither.
+union. If an owner has missed a delete, the union has a key that no longer exists. So the caller
+then reads the listed keys (``api/ordered/ranges.py``). That read merges the copies and repairs
+them, so the listing does neither.
 
 Each answer has ``sort_keys``, a ``cursor`` after which the range goes on (empty at its end), and
 the ``doubtful`` keys, whose existence only a read can tell.
 
 Rules:
-    - Owners are chosen, hedged and counted as for a get, whose classes these extend. But no
-      fallback member stands in, because it cannot know which keys it lacks.
-    - The result ends where the shortest answer ends. No quorum has looked beyond that, so items
-      would be skipped.
+    - Owners are chosen, hedged and counted as for a get, and the classes here extend those of
+      ``get.py`` and ``read_set.py``. But no fallback member stands in for an owner, because it
+      cannot know which keys it lacks.
+    - The result ends where the shortest answer ends. Beyond that point, fewer than R owners have
+      listed their keys, so items could be missed.
 """
 
 from __future__ import annotations
@@ -82,13 +83,15 @@ class RangeAnswers(ReadSet):
         return None
 
     def union(self, id: int) -> RangeListed:
-        """The keys of all answers, up to the first cursor, and at most as many as were wanted."""
+        """The keys of all answers, up to the point where the shortest answer ends, and at most as
+        many as were wanted."""
         reverse = self._request.reverse
         limit = self._request.limit
         listed = {key for page in self._pages for key in page.sort_keys}
         if is_atomic_row(self.keys[0]):
             # For atomic items, an owner's ``doubtful`` are its deleted rows, each as its sort key
-            # and a digest. Paxos may not have chosen a delete that only some have, so list its key.
+            # and a digest. If only some owners have a delete, Paxos may not have chosen it, so the
+            # key may still exist, and is listed.
             deletes = [{*page.doubtful} for page in self._pages]
             chosen = set.intersection(*deletes)
             listed |= {it[:-DIGEST_BYTES] for it in set.union(*deletes) - chosen}
@@ -141,8 +144,8 @@ def list_alone(
     leased: Callable[[Origin, list[bytes]], list[bytes]],
 ) -> list[Effect]:
     """Answer from the own copy, which the caller knows to be current, as under a read lease.
-    Returns no effects if that copy cannot be read. ``leased`` takes row keys, and returns the
-    records of as many of the first ones as it can serve."""
+    Returns no effects if that copy cannot be read. The function ``leased`` takes a list of row
+    keys, and returns their records in order, stopping at the first key that it cannot serve."""
     prefix = state.ring.locate(request.names[0])[0]
     try:
         page = read_range(state, prefix, request)

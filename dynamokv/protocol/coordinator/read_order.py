@@ -1,7 +1,8 @@
 """Replica selection: which owners a get asks first.
 
-A get (``get.py``) asks no more owners than R needs, so one slow owner among them delays its reply.
-It keeps the others as *spare* owners, best first, for hedged requests and after failures.
+A get (``get.py``) asks only the R owners that its quorum needs, so one slow owner among them delays
+its reply. It keeps the others as *spare* owners, best first, and asks them if an answer is late or
+an owner fails.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ def rank(
     # Near owners that have lately answered soonest come first. Equal ones take turns.
     ranked = state.read_order(peers, state.requests.read_turn, now)
     if quorum.groups:
-        # The request needs several quorums, as among the old and the new owners of a moving
-        # partition. An owner that counts in more of them saves a message.
+        # The request needs several quorums, for example one among the old and one among the new
+        # owners of a moving partition. Prefer the owners that count in the most quorums, because
+        # that saves messages.
         ranked.sort(key=lambda owner: -sum(owner in group for group, _ in quorum.groups))
     needed = quorum.missing((), ranked)
     late = now - state.load.hedging.delay
@@ -27,7 +29,8 @@ def rank(
     slow = state.peers.slow
     # The usual get needs one peer, and is spared the sort if that peer answers in time.
     if slow or needed > 1 or (needed and is_behind(ranked[0], late, now)):
-        # Owners that owe answers from before ``late`` come last, after those known to be slow.
+        # Owners that are known to be slow go to the back. Behind even those go the owners that have
+        # not answered a request from before ``late``.
         ranked.sort(key=lambda it: (is_behind(it, late, now), it in slow))
         needed = quorum.missing((), ranked)  # With several quorums, it depends on the order.
     return ranked, needed

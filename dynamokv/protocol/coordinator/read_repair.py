@@ -1,4 +1,4 @@
-"""Read repair: after a read, send the merged records to each replica that answered with less.
+"""Read repair: after a read, send the merged records to each replica whose answer was out of date.
 
 The reply does not wait for it. Once all replicas are equal, reads cause no repair.
 """
@@ -63,8 +63,8 @@ def repair(
 
 
 def _repair_here(state: NodeState, stale: list[tuple[bytes, bytes]]) -> list[Effect]:
-    """Merge these records into the own copy. One is skipped if its merge would have to wait for the
-    disk (``can_merge``), or changes nothing."""
+    """Merge these records into this node's own copy. A record is skipped if its merge would have to
+    wait for the disk (``can_merge``), or would change nothing."""
     rows = []
     for key, whole in stale:
         if whole == state.reader.staged.get(key):

@@ -41,7 +41,7 @@ class ReadSet:
         answers: by owner, its record of each key. An answer that would exceed the size of a message
             has only the first records.
         local: this node's own answer, if it is an owner and could read its copy.
-        may_differ: some answer is more than a confirmation of ``local``.
+        may_differ: some owner has answered with records, and has not merely confirmed ``local``.
     """
 
     local: list[bytes] | None = None
@@ -65,7 +65,7 @@ class ReadSet:
             self._quorum.fail(state.node_id, str(error)[: limits.TEXT_BYTES_MAX])
             return False
         if self.local is not None:
-            del local[len(self.local) :]  # The other owners were asked about no more than these.
+            del local[len(self.local) :]  # The other owners were asked only about these keys.
         if self.is_split:
             local = self._only_owned(state, state.node_id, local)
         for owner, found in self.answers.items():
@@ -78,8 +78,8 @@ class ReadSet:
         return True
 
     def add_local(self, node_id: NodeId, local: list[bytes], raised: int) -> None:
-        """Count the local copy as an answer. ``raised`` is the number of horizons that this node
-        had adopted when it read the copy, by which ``must_reread`` notices a later one."""
+        """Count the local copy as an answer. ``raised`` counts how often this node had raised a
+        horizon when it read the copy. ``must_reread`` compares it with the present count."""
         self.local = self.answers[node_id] = local
         self._raised = raised
         self._merged = None
@@ -98,8 +98,9 @@ class ReadSet:
         )
 
     def must_reread(self, state: NodeState) -> bool:
-        """Whether a horizon has risen since the local copy was read. That copy lacks the records
-        that have arrived since, and they would pass for deleted."""
+        """Whether a horizon has risen since the local copy was read. That copy lacks the versions
+        that have arrived since. If another owner answered with such a version, and it is below the
+        new horizon, it would be mistaken for a deleted one."""
         return self.local is not None and self._raised != state.horizons.raised
 
     def add(self, state: NodeState, owner: NodeId, message: Message) -> str | None:
@@ -154,8 +155,8 @@ class ReadSet:
         return self._merged
 
     def _only_owned(self, state: NodeState, owner: NodeId, found: list[bytes]) -> list[bytes]:
-        """An owner's records, without those of keys that only others own. It may have left their
-        partitions, and still hold values that were deleted since."""
+        """An owner's records, with the keys that it does not own shown as absent. It may have owned
+        those keys earlier, and still hold values that were deleted since."""
         pairs = zip(self.keys, found, strict=False)
         return [it if is_replica(state.ring, owner, key) else records.ABSENT for key, it in pairs]
 

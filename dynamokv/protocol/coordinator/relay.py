@@ -1,15 +1,16 @@
 """Relays: a write crosses to each other region once, and one of the key's owners there passes it
 on to the others. ``ring.abroad`` are the members of other regions.
 
-Sent to each owner directly, the same records would cross the slow link once for each owner behind
-it.
+If the coordinator sent the write to each owner directly, the same records would cross the slow link
+once for each owner behind it.
 
-Operations know nothing of relays. They address each owner, and each owner answers the coordinator
-itself. A relay only carries the message. The table of pending requests passes the effects of each
-step through ``note_writes`` and ``through_relays``.
+The *operations*, the state machines of requests, know nothing of relays. They address each owner,
+and each owner answers the coordinator itself. A relay only carries the message. The table of
+pending requests passes the effects of each step through ``note_writes`` and ``through_relays``.
 
 If answers are late, or the link to a relay breaks, the coordinator retransmits the write directly.
-A write that a relay cannot pass on is left to anti-entropy, which is told to hurry.
+If a relay cannot pass a write on, the missing acknowledgement makes anti-entropy compare that
+partition early.
 """
 
 from __future__ import annotations
@@ -33,7 +34,8 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
     assert state.ring.topology is not None
     region_of = state.ring.topology.region_of
     kept = list[Effect]()
-    # By the identity of a write and a region, its receivers there; and the writes by identity.
+    # ``crossing`` has the receivers of each write in each region, by ``id(write)`` and region.
+    # ``writes`` finds the write itself by its ``id``.
     crossing: dict[tuple[int, str], list[NodeId]] = defaultdict(list)
     writes: dict[int, Any] = {}
     for effect in effects:
@@ -67,7 +69,8 @@ def note_writes(state: ProcessState, effects: list[Effect], now: float) -> None:
 
 
 def _is_awaited(message: Any) -> bool:
-    """Whether this is the write of a call. Read repair expects no answer, and has no id."""
+    """Whether this is a write that awaits an acknowledgement. A read repair does not: its id is
+    0."""
     return type(message) in _WRITES and bool(message.id)
 
 

@@ -22,12 +22,14 @@ HANDED_OVER: Final = having(Trait.HANDED_OVER)
 """The types of requests that a client can take to another member."""
 
 QUIET_POLLS: Final = 10
-"""Clients have moved on if none has called during this many calls of ``poll_done``. A time limit
-would not do: it could pass while a stalled event loop reads no message."""
+"""The clients count as gone once no new request has arrived during this many calls of
+``poll_done``. A time limit would not do: it could pass while a stalled event loop reads no
+message."""
 
 
 class RequestDrain:
-    """The drain of one member. To close it, the runtime calls ``begin``, and then ``poll_done``.
+    """The drain of one member. To close the member, the runtime calls ``begin``, and then
+    ``poll_done``.
 
     Args:
         refuse: tells a sender that its request was not started.
@@ -52,7 +54,8 @@ class RequestDrain:
         self._polls_left = 0
 
     def begin(self) -> list[Effect]:
-        """Refuse new requests, and say so. A lone member has no other to hand over to."""
+        """Refuse new requests, and announce the close. If no other member is up, do neither:
+        clients would have nowhere to go."""
         effects = self._stop_caching()
         others = self._state.member_ids_up() - {self._state.node_id}
         if not others:
@@ -68,13 +71,14 @@ class RequestDrain:
         return effects + [Send(peer, notice) for peer in told]
 
     def poll_done(self) -> bool:
-        """Whether no client asks any more, and each has its answer. Call it again and again, with a
-        pause in which messages can arrive."""
+        """Whether clients have stopped sending requests, and all their requests are answered. Call
+        it again and again, with a pause in which messages can arrive."""
         if self._polls_left:
             self._polls_left -= 1
             return False
-        # ``owes_answers``: an answer is still held back for read leases. An operation that has
-        # ``replied`` only waits to repair, and a fast one has no such flag.
+        # ``owes_answers``: an answer is still held back until the holders of read leases have seen
+        # its write. An operation that has ``replied`` only waits to repair. Operations of the fast
+        # path have no attribute ``replied``.
         return not self._state.owes_answers() and all(
             operation.origin.peer == e.LOCAL or getattr(operation, "replied", False)
             for operation in self._pending.operations.values()

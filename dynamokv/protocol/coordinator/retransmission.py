@@ -1,10 +1,10 @@
 """Retransmission: if a healthy member has not answered a message for a second or two, the message
 is sent again.
 
-A member learns when its own link to a peer breaks. But answers come by the peer's link, whose
-break only the peer notices, and a peer drops what exceeds its bounded queues. Without
-retransmission, a request whose message or answer was lost in this way would wait for its whole
-timeout.
+A member learns when its own link to a peer breaks. But two kinds of loss go unnoticed. Answers come
+by the peer's own link, and if that link breaks, only the peer notices. A peer also drops messages
+that exceed its bounded queues. Without retransmission, a request whose message or answer was lost
+in these ways would wait for its whole timeout.
 
 The repetition is the same message under the same id, so whichever answer comes first counts. Each
 message is repeated once at most, and flow control does not count it twice.
@@ -66,8 +66,8 @@ class Retransmission(Mechanism):
         return [effect for id in stalled for effect in self._send_again(id, peers, now)]
 
     def _send_again(self, id: int, peers: set[NodeId], now: float) -> list[Effect]:
-        """Repeat the open questions of one request to these peers. Its operation keeps in ``sent``
-        the effects under its present id."""
+        """Repeat the unanswered questions of one request to these peers. They are found in
+        ``operation.sent``, which has what the request has sent under its present id."""
         state = self._pending.state
         # This turns an operation of the fast path into the general one.
         operation = self._pending.full_operation(id)
@@ -83,12 +83,12 @@ class Retransmission(Mechanism):
         # Forget the questions that are repeated here, so that none is repeated twice.
         operation.sent = [it for it in unanswered if it.peer not in healthy]
         due = [it for it in unanswered if it.peer in healthy]
-        # They go past any relay in the peer's region.
+        # The repetitions go directly to each peer, and not through a relay in its region.
         return [Send(peer, it._replace(budget_ms=budget_ms)) for peer, it in due]
 
 
 def _may_repeat(message: Any, id: int) -> bool:
-    """Whether this is a question of the present attempt, which does no harm twice."""
+    """Whether this is a question of the present attempt, and can safely be delivered twice."""
     is_current = type(message) in _QUESTIONS and message.id == id
     # ``_TO_REPLICAS`` are the messages from a coordinator to the owners, which may get them twice.
     # Any other question is a forwarded request, and its coordinator could apply a write twice.

@@ -1,5 +1,5 @@
-"""Retries: a call that finds too few of its key's owners up waits for them, if they have only just
-gone.
+"""Retries: if too few of a key's owners are up, a call waits for the missing owners, provided that
+they went down only a moment ago.
 
 A member's restart, or a change of a partition's owners, takes a few seconds, and should not fail
 the application's calls. But if calls also waited during a long outage, their callers would pile up.
@@ -41,11 +41,11 @@ nothing."""
 BACKOFF_SHARE: Final = 1 / 4
 BACKOFF_SECONDS_MAX: Final = 0.5
 """A repeated write of an atomic key costs a whole round of Paxos. So while such writes keep
-failing, their pause grows to this share of the time since the first failure."""
+failing, their pause grows to this share of the time since the first failure, up to the maximum."""
 
 LAST_ATTEMPT_SECONDS: Final = 0.25
-"""No retry begins with less time than this. An attempt that timed out would turn "not applied" into
-"perhaps applied"."""
+"""No retry begins with less time left than this. It might time out, and the caller would then be
+told "perhaps applied" instead of "not applied"."""
 
 BACKGROUND_TICKETS: Final = -(1 << 62)
 """The tickets of the core's own requests, such as the deletes of eviction, are below this number.
@@ -127,8 +127,8 @@ def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
 
 def is_shared(origin: Origin) -> bool:
     """Whether several calls of this process share a request, so that it may be answered in parts.
-    The tickets of calls are positive. The runtime gives a shared request one of its own, counting
-    down from -2."""
+    The ticket of a single call is positive. The runtime gives a shared request a negative ticket,
+    counting down from -2."""
     return origin.peer == LOCAL and BACKGROUND_TICKETS < origin.id < -1
 
 
@@ -145,8 +145,8 @@ class Retries:
     """The calls of one process that are between two attempts. They count for admission control.
 
     Attributes:
-        waiting: by ticket. They are retried together, in this order.
-        due: when that is, in the clock's monotonic seconds.
+        waiting: the calls, by ticket. They are retried together, in this order.
+        due: when they are retried, in the clock's monotonic seconds.
     """
 
     def __init__(self, state: ProcessState) -> None:
@@ -192,16 +192,17 @@ class Retries:
             # that the write may have been applied, even if the repetition is refused.
             call = call._replace(failure=failure._replace(code=m.FailedCode.REPEAT))
         elif failure.code not in NOT_SERVED:
-            # Above all, a put that may have been applied never begins again: it could undo a later
-            # write. Its coordinator has tried to send the same version again instead.
+            # In particular, a put that may have been applied never begins again: it could undo a
+            # later write. Its coordinator has already tried to resend the version that it made.
             return [Reply(ticket, failure)]
         turn = next_attempt(state, call.request, call.deadline, has_waited=ticket in deadlines)
         if not turn or ticket < BACKGROUND_TICKETS:
             return [Reply(ticket, failure)]
         if self._closed_at < inf:
-            # This member is closing, so reply at once. ``REPEAT`` sends a worker to the next
-            # member. But a repetition (``again``) that began after the close comes from this very
-            # process, and would return here for ever. It gets the original failure.
+            # This member is closing, so reply at once. On ``REPEAT``, a worker repeats its call at
+            # the next member. But a repetition (``again``) that began after the close comes from
+            # this very process. With another ``REPEAT``, it would return here for ever, so it gets
+            # the original failure.
             is_own = call.id > self._closed_at and getattr(call.request, "again", False)
             return [Reply(ticket, failure if is_own else call.failure)]
         if call.failure.code == m.FailedCode.REPEAT:
@@ -214,7 +215,8 @@ class Retries:
         return []
 
     def _backed_off(self, now: float) -> float:
-        """When to repeat an atomic write. Each repetition is a new call, so all share one pause."""
+        """When to repeat an atomic write. Each repetition arrives as a new call, so the backoff
+        cannot be kept per call: all atomic writes share one backoff."""
         if now > self._failing_until:
             self._failing_since = now
         turn = now + min(BACKOFF_SHARE * (now - self._failing_since), BACKOFF_SECONDS_MAX)
@@ -242,7 +244,8 @@ class Retries:
             self._state.load.admission.leave(call.id)
 
     def close(self) -> list[Effect]:
-        """Let no call wait here any more: workers take theirs to the next shared member."""
+        """Answer all waiting calls, and let no further call wait. Workers then take their calls to
+        the next member that they share."""
         self._closed_at = self._state.requests.last_id
         return self.release(inf)
 

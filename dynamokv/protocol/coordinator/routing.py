@@ -26,8 +26,8 @@ from dynamokv.wire.schema import Trait, having
 
 PUT_LAG_SECONDS: Final = 0.002
 """A put goes to the first owner unless that owner lags by more than this. Concurrent puts at one
-coordinator replace each other, but at two they become siblings, so a small gain is not worth the
-change."""
+coordinator replace each other, but at two coordinators they become siblings. So a small gain in
+speed is not worth a change of the coordinator."""
 
 LOCAL_LEVELS: Final = SINGLES | LOCAL_MAJORITIES
 """The levels that need no far owner: ``ONE``, ``ANY``, ``LOCAL_QUORUM`` and ``SLOPPY_QUORUM``."""
@@ -90,14 +90,14 @@ def route(
     # over the owners, a later write could reach an owner that lacks the earlier one.
     first = first_owner(state, request.names[0])
     if state.ring.regional and first not in owners:
-        # It is in another region, so take the first one in this region.
+        # The first owner is in another region, so take the first of the owners in this region.
         ranked = state.ring.owners[partition_of(state.ring.locate(request.names[0])[0])]
         first = next(filter(owners.__contains__, ranked))
     turn = owners.index(first)
     order = [*owners[turn:], *owners[:turn]]
     laggards = None
-    # If write quorums overlap (a majority, or ``ALL``), a coordinator learns from its quorum of the
-    # writes that it has missed.
+    # If write quorums overlap (a majority, or ``ALL``), any owner may coordinate: its quorum tells
+    # it of the writes that it has missed.
     any_owner_will_do = kind is m.PutRequest and request.level in OVERLAPPING
     if any_owner_will_do and answer_times.lags:
         # Lagging owners go last. The others keep their order, so that all senders choose alike.
@@ -110,6 +110,7 @@ def route(
         # writes that it has missed.
         order.sort(key=lambda owner: owner not in owners.next_owners)
     if state.round_trips.distances and kind is m.PutRequest:
-        # Near owners go first, and keep their order, so that senders in one place agree.
+        # Near owners go first, and keep their order, so that senders in one place choose the same
+        # coordinator.
         order = state.nearest_first(order, laggards)
     return order, 0
