@@ -24,18 +24,21 @@ class LoadControl:
 
     Attributes:
         has_rate_limits: the runtime sets it if it limits the rate of calls to this member. The
-            member then lends no copies under its read leases.
+            member then lets no other process cache its values (it makes no *loans*), because reads
+            from such a cache would not be limited.
         round_trips: how far away each member is. Its ``distances`` is empty in a local network.
-        admission: bounds the requests in flight, by count and by bytes. Its ``trailing`` reads
-            have replied, and only wait for further answers to repair.
-        large_records: bounds the bytes of stored records that they hold.
+        admission: bounds the requests in flight, by count and by bytes. ``admission.trailing`` has
+            the reads that have replied to their callers, and only wait for further owners' answers
+            in order to repair outdated copies.
+        large_records: bounds the bytes of stored records that the requests in flight hold.
         credit: flow control, which bounds the unanswered messages at each peer.
-        hedging: when a late read asks one more owner.
+        hedging: decides when a read whose answer is late asks one more owner.
         answer_times: which peers *lag*: their recent answers were later than usual. It
             passes new read latencies to ``hedging.adapt``.
         retries: limits retries to a share of all requests.
-        background_rate: throttles repair and moves while they slow requests down. For that it
-            times all requests, so it also has their totals.
+        background_rate: throttles repair and the moves of partitions while these slow requests
+            down. To notice that, it times all requests, so it also knows their number and their
+            total duration.
         queue_delay: how long incoming messages have waited, so that expired requests are refused.
     """
 
@@ -61,12 +64,14 @@ class LoadControl:
         self.queue_delay = QueueDelay()
 
     def hedge_delay(self, asked: Collection[bytes]) -> float:
-        """Seconds after which a read that has asked these replicas is hedged."""
+        """Seconds after which a read that has asked these replicas is *hedged*, that is, asks one
+        more replica."""
         delay = self.hedging.delay
         answer_times = self.answer_times
         if answer_times.lags and not answer_times.lags.keys().isdisjoint(asked):
-            # One of them lags. If enough of the hedging budget is left, shorten the delay to
-            # ``outlier`` seconds, a multiple of the usual answer time.
+            # One of the asked replicas has lately answered later than usual. If enough of the
+            # hedging budget is left, shorten the delay to ``outlier`` seconds, a multiple of the
+            # usual answer time.
             delay = self.hedging.early(answer_times.reads.outlier, delay)
         return self.round_trips.patience(delay, asked) if self.round_trips.distances else delay
 

@@ -3,25 +3,27 @@ queue.
 
 An overloaded member that works through its queue serves requests whose senders have given up, and
 so never catches up. A request cannot simply carry its deadline, because the clocks of two machines
-differ. But they run at nearly the same rate. Each frame with requests carries the sender's clock
-reading. Its difference to the local clock is the clock offset plus the time in transit. The
-smallest difference seen is the offset plus the shortest transit. Whatever a frame's difference has
-above that minimum is time spent in queues: the sender's, the network's, or this node's own. LEDBAT
-measures queues in the same way (RFC 6817).
+differ. But the two clocks run at nearly the same rate. Each frame with requests carries the
+sender's clock reading. The frame's *difference* is the local clock on arrival minus that reading.
+It equals the clock offset plus the time in transit. The smallest difference seen is the offset plus
+the shortest transit. If a frame's difference exceeds that minimum, the excess is time spent in
+queues: the sender's, the network's, or this node's own. LEDBAT measures queues in the same way (RFC
+6817).
 
 The runtime calls ``stamped`` for each such frame. Before the core serves a request of that frame,
 it asks ``is_over`` and ``is_behind``.
 
 Rules:
-    - The smallest difference is taken over a short window. Otherwise clock drift would pass for
-      queueing.
+    - The smallest difference is taken over a short window. Otherwise two clocks that slowly drift
+      apart would look like a growing queue.
     - The measurement starts again for each run of the sender's process, because a restarted machine
       has another clock. It also starts again for each connection to a member.
     - If a virtual machine was suspended, its clock stood still, and all later frames look late by
-      the same amount. A queue delays frames by varying amounts. So a constant delay is added to the
-      clock offset.
+      the same amount. A queue delays frames by varying amounts. So a delay that stays constant is
+      not counted as queueing, but added to the clock offset.
     - A request that waited longer than its time budget is refused without any work. It is answered,
-      not dropped: the answer returns the sender's credit, at almost no cost.
+      not dropped: the answer costs almost nothing, and frees the sender's *credit*, its allowance
+      of unanswered messages.
     - If every frame has waited long, with more frames queued behind each, this node is overloaded
       and refuses to coordinate. If no frames are queued, the network is slow and not this node
       (CoDel, RFC 8289, 5.3). The caller makes an exception while the load is light.
@@ -36,17 +38,19 @@ from typing import Final
 from dynamokv import limits
 
 WINDOW_SECONDS: Final = 15.0
-"""Length of the window for the smallest difference; the window before counts as well. Clock rates
-differ by 200 ppm at most, which makes 6 ms over both. A queue that stands for longer passes for
-distance."""
+"""The length of a window of time. The clock offset is the smallest difference in the present window
+and the one before. Clock rates differ by 200 ppm at most, which makes an error of 6 ms over both
+windows. If a queue never empties during both windows, its delay is mistaken for a part of the
+network's transit time."""
 
 DRIFT_MS_PER_SECOND: Final = 1.0
-"""How fast the offset may have grown while a sender was silent. The silence can last for days."""
+"""How fast the clock offset is assumed to grow while a sender sends nothing. The silence can last
+for days."""
 
 STEADY_SECONDS: Final = 1.0
 STEADY_MS: Final = 10
-"""If all frames are late by the same amount, within this many milliseconds and for
-``STEADY_SECONDS``, a clock stood still."""
+"""If the delays of all late frames stay within ``STEADY_MS`` of each other for ``STEADY_SECONDS``,
+the cause is taken to be a clock that stood still, and not a queue."""
 
 _LATE_MS: Final = limits.QUEUE_SECONDS * 1000
 
@@ -56,7 +60,8 @@ class _Sender:
 
     Attributes:
         run_id: identifies the run of the sender's process, and so its clock.
-        offset_ms: the smallest difference in this window and the one before: that without a queue.
+        offset_ms: the smallest difference in this window and the one before. It is taken for the
+            difference of a frame that waited in no queue.
         age_ms: how long the last frame has waited.
         least_ms, ends: the smallest difference in the present window, and the end of the window.
         steady: the least and the greatest difference of the latest late frames, and since when they
@@ -95,7 +100,8 @@ class QueueDelay:
     """The queue delay of all frames that this process receives.
 
     Attributes:
-        run_id: identifies the clock of this run of the process. ``PendingRequests`` sets it.
+        run_id: identifies the clock of this run of the process. ``PendingRequests``, the table of
+            this process's unanswered requests, sets it.
         expired: how many requests had expired when they were read. The callers of ``is_over``
             increase it.
         late_since: since when all frames have waited long; ``None`` if the last one has not.
@@ -118,11 +124,12 @@ class QueueDelay:
         if sender is None or sender.run_id != run_id:
             self._make_room(now)
             self._senders[peer] = _Sender(run_id, difference_ms, now)
-            # Nothing is known about this sender's transit time, and the senders of late frames may
-            # be gone.
+            # The new sender's transit time is unknown, and the senders of the earlier late frames
+            # may be gone. So this node no longer counts as overloaded.
             self.late_since = None
             return
-        # A new window begins, so the offset is now that of the last window alone.
+        # A new window begins. Compute the offset from the window that has just ended, and forget
+        # the window before that.
         if now >= sender.ends:
             sender.offset_ms = sender.least_ms + (now - sender.ends) * DRIFT_MS_PER_SECOND
             sender.least_ms = inf
@@ -139,7 +146,8 @@ class QueueDelay:
             self.late_since = now
 
     def _make_room(self, now: float) -> None:
-        """Before a new sender is added, drop the silent ones, and the oldest of too many."""
+        """Before a new sender is added, drop the senders that have long been silent. If there are
+        still too many senders, drop the one that was added first."""
         if now >= self._next_sweep:
             self._next_sweep = now + WINDOW_SECONDS
             since = now - limits.SILENT_PEER_SECONDS
@@ -153,7 +161,8 @@ class QueueDelay:
         return [*self._senders]
 
     def run_of(self, peer: bytes) -> int | None:
-        """The ``run_id`` in this peer's last frame. All connections of a client carry the same."""
+        """The ``run_id`` in this peer's last frame. All connections of a client carry the same
+        ``run_id``."""
         sender = self._senders.get(peer)
         return None if sender is None else sender.run_id
 

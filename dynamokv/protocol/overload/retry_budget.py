@@ -1,8 +1,9 @@
 """Retry budget: a token bucket that limits extra work to a share of all work.
 
-Retries and hedged reads each have one, so that they cannot multiply the load of an overloaded ring.
-Each request earns ``share`` of a token, and each extra message costs a whole one. So the bucket
-needs no clock. It holds at most ``burst`` tokens.
+Retries have one such bucket, and hedged reads, which ask one more owner when an answer is late,
+have another. The buckets ensure that they cannot multiply the load of an overloaded ring. Each
+request earns ``share`` of a token, and each extra message costs a whole one. So the bucket needs no
+clock. It holds at most ``burst`` tokens.
 """
 
 from __future__ import annotations

@@ -2,21 +2,23 @@
 
 As in BBR (Cardwell and others, 2016), the estimate is a minimum, because a queue or a pause can
 only make an answer later. Members time the probes of their failure detector. Clients time the
-message in which they ask a member for its feature level. Requests use the result to ask near owners
-first, and to extend their timeouts for far ones.
+message in which they ask a member which features of the protocol it supports. Requests use the
+result to ask near owners first, and to extend their timeouts for far owners.
 
 Rules:
     - A quicker answer lowers the estimate at once.
-    - The estimate rises only if several later answers in a row took equally long. A longer route
-      delays all answers alike, and a queue does not. If any request is answered more quickly
-      meanwhile, the cause was a queue, and no further probes are needed to find that out.
+    - The estimate rises only if several answers in a row were slower than the estimate, and all
+      took equally long. A longer route delays all answers alike, and a queue does not. If any
+      request is answered more quickly meanwhile, the cause was a queue, and no further probes are
+      needed to find that out.
     - A member's *distance* is its round trip, or 0 within ``NEAR_SECONDS``. So in a local network
       all members are equally near, and no timeout is extended.
     - Timeouts are constants that suit a local network. ``patience`` extends one by twice the
       distance of the farthest peer that is awaited: with a peer at 80 ms, 30 ms become 190 ms. A
-      wait for a coordinator, which has to ask others, adds as much again (``forward_late``).
+      coordinator has to ask other members before it can answer, so a wait for a coordinator is
+      extended twice (``forward_late``).
     - The calling threads of a client read the distances, and lower them, without a lock. So the
-      dict is replaced, and never changed.
+      dict ``distances`` is replaced as a whole, and never changed in place.
 """
 
 from __future__ import annotations
@@ -29,22 +31,26 @@ from typing import Final, TypeVar
 from dynamokv import limits
 
 NEAR_SECONDS: Final = 0.01
-"""A shorter round trip may be the wait for the GIL of a busy process in the same rack."""
+"""A member with a round trip up to this long counts as near. Even in the same rack, a busy process
+may wait that long for its GIL."""
 
 ROUND_TRIP_SECONDS_MAX: Final = 1.0
-"""No route is longer, so a later answer has waited somewhere. This bounds every wait."""
+"""No network route takes longer, so a slower answer has waited in a queue, and is ignored. That
+also limits how far a timeout can be extended."""
 
 ALIKE_FACTOR: Final = 1.25
-"""Round trips are alike up to this ratio, plus ``NEAR_SECONDS``."""
+"""Two round trips count as alike if the longer is at most this multiple of the shorter, plus
+``NEAR_SECONDS``."""
 
 SAMPLES: Final = 4
-"""Answers that confirm the first distance of a member, or a longer one."""
+"""How many answers it takes to confirm a member's first distance, or to raise its distance."""
 
 SPREAD_FACTOR: Final = 1.1
 """Answers took equally long if the slowest is within this ratio of the quickest."""
 
 PATIENCE_ROUND_TRIPS: Final = 2
-"""One for the answer, and one for jitter or a lost packet."""
+"""By how many round trips a timeout is extended: one for the answer, and one for jitter or a lost
+packet."""
 
 PeerId = TypeVar("PeerId", bound=bytes)
 
@@ -53,11 +59,13 @@ class RoundTrips:
     """The round trips from one process to the members.
 
     Attributes:
-        seconds: by member that has been measured.
-        distances: the same, only of the members that are not near. Empty in a local network.
+        seconds: the estimated round trip to each member that has been measured.
+        distances: the round trips of only those members that are not near. Empty in a local
+            network.
         farthest: the largest distance, or 0.
         forward_late: seconds after which the answer to a forwarded request is late.
-        rising: by member whose latest answers were much slower than its estimate, their times.
+        rising: for each member whose latest answers were much slower than its estimate, the
+            durations of these answers.
     """
 
     def __init__(self) -> None:
@@ -69,8 +77,9 @@ class RoundTrips:
         self._samples: dict[bytes, int] = {}  # how often each member has been measured
 
     def measure(self, peer: bytes, seconds: float) -> bool:
-        """Record the time of an answer that took no work. Returns whether to measure again at once,
-        because a pause may have made a new member seem far."""
+        """Record the time of an answer that the peer could give without any work, such as the
+        answer to a probe. Returns whether to measure again at once, because a pause may have made a
+        new member seem far."""
         if seconds > ROUND_TRIP_SECONDS_MAX:
             return False
         known = self.seconds.get(peer, inf)
@@ -91,7 +100,8 @@ class RoundTrips:
             self.rising.pop(peer, None)
 
     def beyond(self, peer: bytes, seconds: float) -> float:
-        """What any answer took beyond the peer's distance. A quicker one lowers the distance."""
+        """By how much an answer that took ``seconds`` was slower than the peer's distance. An
+        answer that was quicker than the distance lowers the distance."""
         distance = self.distances.get(peer, 0.0)
         if seconds < distance:
             self._set(peer, seconds)
@@ -106,8 +116,9 @@ class RoundTrips:
         return seconds + PATIENCE_ROUND_TRIPS * distance
 
     def ranks(self, peers: Iterable[PeerId], lags: Mapping[PeerId, float]) -> dict[PeerId, float]:
-        """A sort key for each peer: 0 for the nearest and those that are alike, and else its
-        distance. A peer's lag counts as distance."""
+        """A sort key for each peer: 0 for the nearest peer and for those about as near, and the
+        distance for all others. A peer's entry in ``lags``, the seconds by which its recent answers
+        were late, is added to its distance first."""
         distances = self.distances
         costs = {peer: distances.get(peer, 0.0) + lags.get(peer, 0.0) for peer in peers}
         limit = _alike(min(costs.values(), default=0.0))
