@@ -1,9 +1,10 @@
 """Tells the anti-entropy scheduler which owners *abroad*, in other regions, to compare with.
 
 If all pairs of owners compared, a missing record could cross between two regions of three owners
-nine times. So normally only the *delegates* do: in each region, the partition's first owner that is
-up. A delegate passes what it receives on to the other owners of its region. To *compare* a
-partition is to check its Merkle trees with one other owner, and to repair what differs.
+nine times. So normally only *delegates* compare across regions. The delegate of a region is the
+partition's first owner that is up. A delegate passes what it receives on to the other owners of its
+region. To *compare* a partition is to check its Merkle trees with one other owner, and to repair
+what differs.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ class ComparisonsAbroad:
     """Chooses the comparisons of one node.
 
     Attributes:
-        returned, broken: the members that are up again, and those whose links broke, each with the
-            time at which to compare. The scheduler adds the entries, with a time in the near
-            future, because the links to a region tend to change together, and the delegates are
-            known only afterwards.
+        returned, broken: the members that are up again, and the members whose links broke, each
+            with the time at which to compare. The scheduler adds the entries. It chooses a time in
+            the near future, because the links to a region tend to change together, and the
+            delegates are known only after all have changed.
     """
 
     def __init__(self, state: NodeState) -> None:
@@ -38,8 +39,8 @@ class ComparisonsAbroad:
         return len(self.returned) + len(self.broken)
 
     def is_routine(self, peer: NodeId, partition: int) -> bool:
-        """Whether this node normally compares with this owner. With one abroad, it does only if
-        both are delegates, or if its own copy needs all owners."""
+        """Whether this node normally compares with this owner. With an owner abroad, it does so
+        only if both are delegates, or if ``needs_all`` is true."""
         state = self._state
         if peer not in state.ring.abroad or self.needs_all(partition):
             return True
@@ -57,7 +58,7 @@ class ComparisonsAbroad:
 
     def awaits_hints(self, peer: NodeId, now: float) -> bool:
         """Whether comparisons with this peer wait, because hints from another region are arriving.
-        Both would carry the same records."""
+        The comparisons and the hints would carry the same records."""
         return now < self._state.hints.arriving_until and peer in self._state.ring.abroad
 
     def delegates(self, partition: int) -> list[NodeId]:
@@ -67,7 +68,8 @@ class ComparisonsAbroad:
         return [delegate for delegate in found if delegate in state.ring.abroad]
 
     def after_missed_write(self, partition: int) -> list[NodeId]:
-        """The owners to compare with after one has missed a write for which no hint was stored.
+        """The owners to compare with after some owner has missed a write for which no hint was
+        stored.
 
         These are all owners in this region, the delegates abroad, and the owners known to have
         missed a write (the keys of ``hints.missed_ms``). Owners that have just returned are left to
@@ -83,8 +85,9 @@ class ComparisonsAbroad:
         for peer, partition in self._pop_due(self.returned, now):
             if self.is_routine(peer, partition):
                 yield peer, partition
-        # The peer may have been relaying writes to other owners of its region. These would be lost
-        # without a hint, so compare with the delegate of that region, which may be this node's.
+        # The peer may have been relaying writes to other owners of its region. Those writes may be
+        # lost, and no hint records them. So compare with the delegate of the peer's region, even if
+        # that is this node's own region.
         for peer, partition in self._pop_due(self.broken, now):
             region = state.ring.record.region_of[peer]
             delegate = delegates(state.ring, state.peers, partition).get(region)
@@ -109,6 +112,6 @@ def is_proving(ring: RingMap, partition: int) -> bool:
     move = ring.topology.moves[partition] if ring.topology is not None else None
     if move is None or ring.node_id not in move.next_owners:
         return False
-    # New owners compare throughout. Owners that stay do so in the move's last, *joint* phase, in
-    # which writes go to both the old and the new owners.
+    # New owners compare in every phase of the move. Owners that keep the partition compare only in
+    # the move's last, *joint* phase, in which writes go to both the old and the new owners.
     return move.phase is MovePhase.JOINT or ring.node_id not in ring.owners[partition]

@@ -1,8 +1,8 @@
 """Compares the Merkle roots of many partitions with a peer in one message.
 
 The anti-entropy scheduler does this before it starts an *exchange*, the full comparison and repair
-of one partition. Most partitions turn out equal and need none, above all when a member starts or
-copies empty ones.
+of one partition. Most partitions turn out equal and need no exchange, above all when a member
+starts, or copies empty partitions.
 """
 
 from __future__ import annotations
@@ -18,14 +18,15 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 
 ROOTS_MAX: Final = 64
-"""Roots in one question. Both sides first hash the pending changes of these trees, in one step."""
+"""The most roots in one question. The number is limited because both sides first have to hash the
+pending changes of these trees, in one step."""
 
 
 class RootComparison:
     """The root comparisons of one node.
 
     Args:
-        on_equal: called with the peer, for each partition whose roots are equal.
+        on_equal: called with the peer and the partition, for each partition whose roots are equal.
         on_ended: called after each question: the partitions that differ may be exchanged now.
     """
 
@@ -45,8 +46,9 @@ class RootComparison:
         self._differing: dict[NodeId, set[int]] = {}
 
     def ask(self, peer: NodeId, partitions: Iterable[int]) -> list[Effect]:
-        """Send the roots of these partitions, as far as their trees are built, unless they are so
-        few that their exchanges can all start at once. An exchange begins with the root anyway."""
+        """Send the roots of those of these partitions whose trees are built. Nothing is sent if the
+        partitions are so few that their exchanges can all start at once, because an exchange begins
+        by comparing the roots anyway."""
         if peer in self._calls.open:
             return []
         # ``trees.by_partition`` has the Merkle trees that are built.
@@ -74,8 +76,8 @@ class RootComparison:
         self._differing.get(peer, set()).discard(partition)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        """Drop all questions, whose partitions may have other owners, and the answers about those
-        that have changed."""
+        """Cancel all open questions, because their partitions may have other owners now. Also
+        forget the earlier answers about the ``changed`` partitions."""
         self._calls.cancel_all()
         members = filter(self._state.ring.is_member, self._differing)
         self._differing = {peer: self._differing[peer] - changed for peer in members}

@@ -8,8 +8,8 @@ A comparison of Merkle trees, with the repair of what differs, is an *exchange*.
 
     - at once, with all other owners, when a partition's tree has been built, as after a start, or
       its owners change. That also gives a future owner the data that no bulk copy has brought;
-    - until one has succeeded with each owner, if the partition is *in doubt*: this member may have
-      lost writes of it;
+    - again and again, until an exchange has succeeded with each owner, if the partition is *in
+      doubt*: this member may have lost writes of it;
     - soon, with an owner that is up again. If that owner has restarted, it begins its own exchanges
       at once, and gets all that it missed from one peer. The other owners then find it equal;
     - soon, after an exchange that repaired a key or was given up, until both roots are equal;
@@ -27,7 +27,8 @@ first compares their roots in one message, and the equal ones need no session.
 
 A *session* runs one exchange. When it is over, ``_after_step`` decides what it has shown, and what
 follows. A success shows that this node has all that the peer holds. That is how a partition in
-doubt catches up, and how a future owner *proves* its copy, for which its move waits.
+doubt catches up. It is also how a future owner *proves* that its copy is complete, which it must do
+before the partition's move can end.
 """
 
 from __future__ import annotations
@@ -57,9 +58,9 @@ from dynamokv.wire.messages import Fetched, Refused, RefusedReason
 
 
 class SlowRounds:
-    """The periodic comparisons that this node starts (*drives*), which find what nothing has
-    reported. A round with a peer visits each of these partitions once, spread over
-    ``EXCHANGE_ROUND_SECONDS``.
+    """The periodic comparisons that this node starts (*drives*), which find the differences that no
+    event has pointed to. A round with a peer visits once each partition that this node drives with
+    that peer, spread over ``EXCHANGE_ROUND_SECONDS``.
 
     Args:
         others: partition -> its other owners.
@@ -76,24 +77,25 @@ class SlowRounds:
         partitions: dict[NodeId, list[int]] = {}
         for partition, peers in others.items():
             for peer in peers:
-                # One side of a pair drives. It alternates by partition, so both do half of the
-                # work.
+                # Only one of two owners drives their comparison. Which one alternates by partition,
+                # so both do half of the work.
                 is_even = partition % 2 == 0
                 if (node_id < peer) == is_even or peer in abroad:
                     partitions.setdefault(peer, []).append(partition)
         self._rounds = {peer: _Round(mine) for peer, mine in partitions.items()}
 
     def next(self, up: Collection[NodeId], now: float, least: int) -> Iterator[tuple[NodeId, int]]:
-        """The next comparisons with members that are up. Call it once a second. Those with one
-        member are returned in batches: once ``least`` of them are due, or all of a round."""
+        """The next comparisons with members that are up. Call it once a second. The comparisons
+        with each member are held back until ``least`` of them are due, or until those of a whole
+        round are due, and are then returned together."""
         for peer, each in self._rounds.items():
             if peer in up:
                 for partition in each.next(now, least):
                     yield peer, partition
 
     def compared_at(self) -> float | None:
-        """The end of the last complete round, for the peer with the oldest one, in monotonic
-        seconds; None until every peer has had a round."""
+        """The time, in monotonic seconds, at which the last complete round with a peer ended. Of
+        all peers' times, this is the earliest. It is None until every peer has had a round."""
         ends = [each.ended for each in self._rounds.values() if each.ended is not None]
         return min(ends, default=None) if len(ends) == len(self._rounds) else None
 
@@ -105,11 +107,12 @@ class _Round:
         self.ended: float | None = None
         self._partitions = partitions
         self._at = 0
-        # Grows by the number of partitions each second. A comparison costs the seconds of a round.
+        # The credit grows by the number of partitions each second, and each comparison costs
+        # ``EXCHANGE_ROUND_SECONDS``. So every partition is compared once in that many seconds.
         self._credit = 0.0
 
     def next(self, now: float, least: int) -> list[int]:
-        """The next partitions, as many as the share of the time that has passed."""
+        """The partitions that have become due. They become due evenly over the time of a round."""
         count = len(self._partitions)
         self._credit += count * limits.UPKEEP_SECONDS
         if self._credit < min(least, count) * limits.EXCHANGE_ROUND_SECONDS:
@@ -125,7 +128,8 @@ class _Round:
 
 
 TREE_WAIT_SECONDS: Final = 0.2
-"""Pause before a next owner asks again for a partition whose tree the owner is still building."""
+"""The pause before a future owner asks again for a partition whose tree the owner is still
+building."""
 
 
 class StepListener(Protocol):
@@ -137,8 +141,8 @@ class AntiEntropyScheduler(Mechanism):
     """Schedules the exchanges of one node.
 
     Args:
-        on_equal: called when this node has all that a peer holds of a partition. It returns whether
-            the partition need not be compared with others.
+        on_equal: called when this node has all that a peer holds of a partition. It returns true if
+            the partition need not be compared with any further owner.
         on_step: called after each step of an exchange.
         is_held_back: whether a partition has to wait, because a bulk copy (*stream*) is filling it,
             or its copy has no room.
@@ -174,7 +178,8 @@ class AntiEntropyScheduler(Mechanism):
             require=lambda call, answer: call.subject.require(call.request, answer),
         )
         self.sessions: dict[tuple[NodeId, int], ExchangeSession] = {}
-        # By peer, an ordered set of partitions. ``_startable``: one of them may be able to start.
+        # By peer, an ordered set of partitions. ``_startable`` says that some of these comparisons
+        # may be able to start.
         self._scheduled: dict[NodeId, dict[int, None]] = {}
         self._startable = False
         # When each pair is to be scheduled, and the earliest of these times.
@@ -200,8 +205,8 @@ class AntiEntropyScheduler(Mechanism):
     def schedule(self, partition: int) -> None:
         """Compare this partition with all its other owners as soon as the limits allow it."""
         for peer in self.state.ring.other_owners(partition):
-            # True for all owners in this region. For one abroad, both sides must be delegates,
-            # unless this copy is damaged, in doubt, or being proved.
+            # True for all owners in this region. With an owner abroad, both sides must be
+            # delegates, unless this copy is damaged, in doubt, or being proved.
             if self._abroad.is_routine(peer, partition):
                 self._schedule(peer, partition)
 
@@ -210,8 +215,9 @@ class AntiEntropyScheduler(Mechanism):
         state = self.state
         for partition in sorted(state.health.doubt.partitions.keys() & state.trees.by_partition):
             for peer in state.ring.other_owners(partition):
-                # Each partition in doubt lists the owners with which an exchange has succeeded.
-                # A damaged copy is fetched again once its owner's own doubt has ended.
+                # Each partition in doubt lists the owners with which an exchange has succeeded. If
+                # an owner's copy was damaged during that exchange, compare with that owner again
+                # once it is no longer in doubt itself.
                 undamaged = state.health.doubt.partitions[partition].get(peer)
                 is_missing = undamaged is None or not (undamaged or peer in state.peers.in_doubt)
                 if is_missing and (peer, partition) not in self.sessions:
@@ -286,7 +292,8 @@ class AntiEntropyScheduler(Mechanism):
         return bool(self._scheduled.get(peer)) or any(it == peer for it, _ in pairs)
 
     def _note_equal(self, peer: NodeId, partition: int, *, is_undamaged: bool) -> None:
-        """This node has all that a peer holds. If that is proof enough, it asks no other one."""
+        """This node has all that a peer holds. If that proves this node's copy complete, the
+        scheduled comparisons with the other owners are dropped."""
         self.state.health.doubt.on_equal(peer, partition, is_undamaged=is_undamaged)
         # In a ring with regions, ``unacknowledged`` tracks the writes that an owner has never
         # confirmed, until a comparison with that owner has succeeded.
@@ -348,7 +355,8 @@ class AntiEntropyScheduler(Mechanism):
         return effects + self._start(now)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        """Compare the partitions whose owners have changed with the new ones."""
+        """For each partition whose owners have changed, drop the old comparisons, and schedule the
+        ones that are needed with the new owners."""
         if not changed:
             return
         state = self.state
@@ -362,7 +370,7 @@ class AntiEntropyScheduler(Mechanism):
         for scheduled in self._scheduled.values():
             for partition in scheduled.keys() & changed:
                 del scheduled[partition]
-        # Former members leave nothing behind.
+        # Drop empty entries, so that none stays for a former member.
         self._scheduled = {peer: left for peer, left in self._scheduled.items() if left}
         self._under_way = +self._under_way  # drops the counts of zero
         self._later = {
@@ -412,13 +420,14 @@ class AntiEntropyScheduler(Mechanism):
             # A lost row may have been written again, and lost again.
             state.trees.unreadable.refresh(partition)
         self.schedule_doubted()
-        # Each write advances the hybrid clock.
+        # Each write advances the hybrid clock, so an unchanged clock means that nothing was
+        # written.
         before = self._written_at
         self._written_at = state.hybrid.last
         # Without writes, the roots are almost certainly equal. The round then takes as long, but
         # goes in a few large steps of one message each. After writes, the trees have to hash their
-        # queued changes first. So a step then has the fewest partitions whose roots are still
-        # compared in one message.
+        # queued changes first. So a step is then kept small: it has just enough partitions for
+        # ``RootComparison`` to send their roots in one message.
         least = ROOTS_MAX if before == self._written_at else limits.EXCHANGES_PER_PEER + 1
         for peer, partition in self.rounds.next(state.peers.up, now, least):
             if self._abroad.is_routine(peer, partition):
@@ -493,9 +502,10 @@ class AntiEntropyScheduler(Mechanism):
     # --- messages and events ----------------------------------------------------------------------
 
     def on_question(self, state: NodeState, peer: bytes, question: Question) -> list[Effect]:
-        """Answer another owner that compares a partition. Its exchange postpones one that is due
-        here, or replaces it if the roots are equal. But in a move or in doubt, this node has to
-        prove its own copy."""
+        """Answer another owner that compares a partition. If this node was about to compare the
+        same partition with that owner, it postpones its own exchange, or drops it if the roots are
+        equal. That does not apply while the partition moves or is in doubt, because this node then
+        has to prove its own copy complete."""
         ring = state.ring
         peer = NodeId(peer)
         if peer in ring.abroad:
@@ -507,8 +517,8 @@ class AntiEntropyScheduler(Mechanism):
             was_due = partition in self._scheduled.get(peer, ())
             self._scheduled.get(peer, {}).pop(partition, None)
             session = self.sessions.get((peer, partition))
-            # Both sides have started, and this one has no answer yet. One exchange repairs both:
-            # that of the lower id goes on.
+            # Both members have started an exchange, and this node's has no answer yet. One exchange
+            # repairs both copies, so only the member with the lower id goes on.
             if session is not None and session.at_the_root and peer < state.node_id:
                 self._drop(session)
                 was_due = True
@@ -518,14 +528,15 @@ class AntiEntropyScheduler(Mechanism):
         return self.responder.on_question(peer, question)
 
     def _on_question_from_abroad(self, peer: NodeId, question: Question) -> list[Effect]:
-        """An owner in another region has to try again, while the records that it would compare are
-        on their way: as hints, or in this node's own exchange with it."""
+        """Answer an owner in another region. Refuse for now if the records that differ are already
+        on their way, as hints or in this node's own exchange with that owner."""
         state = self.state
         partition = question.partition
         now = state.clock.monotonic()
         if type(question) is CompareRoot and peer in state.ring.owners_of(partition):
             own = self.sessions.get((peer, partition))
-            # Both sides have started. That of the lower id goes on, and this one compares later.
+            # Both members have started an exchange. The peer has the lower id, so it goes on, and
+            # this node compares later.
             if own is not None and own.at_the_root and peer < state.node_id:
                 self._drop(own)
                 self._compare_later(peer, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
@@ -568,7 +579,8 @@ class AntiEntropyScheduler(Mechanism):
         self.responder.forget(peer)
         if self.state.ring.abroad:
             soon = self.state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
-            # It may have been passing writes on within its region, so its delegate is compared.
+            # The peer may have been passing writes on within its region. So this node will compare
+            # with the delegate of that region.
             self._abroad.broken.setdefault(peer, soon)
         if peer in self.state.ring.abroad:
             self._scheduled.pop(peer, None)
@@ -576,7 +588,7 @@ class AntiEntropyScheduler(Mechanism):
             self._drop(session)
 
     def _after_step(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
-        """If the session has ended, count it, and schedule the next one where a difference may
+        """If the session has ended, count it, and schedule another exchange if a difference may
         remain."""
         state = self.state
         peer = session.peer
@@ -625,15 +637,16 @@ class AntiEntropyScheduler(Mechanism):
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
             self._compare_later(peer, partition, now + pause)
         elif (session.skipped and (session.damage or moves)) or session.left_out:
-            # Retry the missing keys as often as the tree builder retries a damaged partition. The
-            # slow round would take a minute, and no owner drives one with a future owner.
+            # Retry the missing keys as often as the tree builder retries a damaged partition.
+            # Waiting for the slow round would take a minute, and no owner runs a slow round with a
+            # future owner.
             self._compare_later(peer, partition, now + limits.TREE_RETRY_SECONDS_MAX)
 
     def _on_equal_root(self, peer: NodeId, partition: int) -> None:
         self.state.counters["trees_compared"] += 1
         if partition in self._scheduled.get(peer, ()):
             del self._scheduled[peer][partition]
-            # A member in doubt confirms no equal roots.
+            # The peer's copy is undamaged, because a member in doubt never confirms equal roots.
             self._note_equal(peer, partition, is_undamaged=True)
 
     def _drop(self, session: ExchangeSession) -> None:
@@ -644,11 +657,12 @@ class AntiEntropyScheduler(Mechanism):
 
 
 def _sources(ring: RingMap, partition: int, *, is_due: bool) -> list[NodeId]:
-    """The owners with which this node compares a partition because it has changed."""
+    """The owners with which this node compares a partition after the partition's owners or its move
+    have changed."""
     move = ring.topology.moves[partition] if ring.topology is not None else None
     # During a move, a future owner compares to prove its copy, so the end of a move needs no
     # comparison. ``is_due`` marks two exceptions. A comparison may have been waiting already, as
-    # after a start with an old topology. Or all partitions have changed at once, as in a recovery,
-    # which proves no copy.
+    # after a start with an old topology. Or all partitions have changed at once, as when a ring is
+    # recovered after the loss of a majority. No owner has proved its copy in that case.
     compares = is_due if move is None else is_proving(ring, partition)
     return ring.other_owners(partition) if compares else []

@@ -6,7 +6,8 @@ steps.
 
 Each partition has a time *slot* in the weekly *pass* of the scrub, by the wall clock. So a member
 that restarts goes on with its pass without a stored cursor, and an idle member need not write
-anything. The setting ``tree_check_interval`` replaces that by one partition in each interval.
+anything. The setting ``tree_check_interval`` replaces the slots: one partition is then verified in
+each such interval.
 """
 
 from __future__ import annotations
@@ -22,11 +23,13 @@ from dynamokv.protocol.replica.background_task import BackgroundTask
 from dynamokv.protocol.replica.trees import TreeBuild
 
 PASS_MS: Final = 163 * 3_600_000
-"""Just under a week, so that a regular downtime does not always skip the same partitions."""
+"""The duration of one pass of the scrub. It is just under a week, so that a regular downtime does
+not always skip the same partitions."""
 
 POLL_SECONDS: Final = 300.0
 LOOK_BACK_MS: Final = 900_000
-"""How often a member checks for a new slot, and how far before its start it makes up for slots."""
+"""A member checks for a new slot at least every ``POLL_SECONDS``. When it starts, it also scrubs
+the partitions whose slots began within the last ``LOOK_BACK_MS``."""
 
 
 class TreeBuilder(BackgroundTask):
@@ -77,7 +80,7 @@ class TreeBuilder(BackgroundTask):
         if not rate.may_work(now) or rate.is_resting(now, "trees"):
             self._check_at = max(self._check_at, self._step_at)
             return effects
-        # This step's budget, in rows. Beginning a partition costs some too.
+        # This step's budget, in rows. Beginning a partition counts as ``TREE_BEGIN_ROWS`` rows.
         left = limits.TREE_STEP_ROWS
         while left > 0:
             build = self.state.trees.build or self._begin(now)
@@ -104,7 +107,8 @@ class TreeBuilder(BackgroundTask):
                 return trees.begin(partition)
         if now < self._check_at or not trees.by_partition:
             return None
-        # A tree that was saved without the counts of its buckets gets them by a verification.
+        # A tree also counts the keys of each bucket. If it was saved without these counts, rebuild
+        # it to get them.
         for partition, tree in trees.by_partition.items():
             if tree.lacks_buckets:
                 return trees.begin(partition)
@@ -125,7 +129,8 @@ class TreeBuilder(BackgroundTask):
         # A clock that jumps neither stops the scrub, nor causes more than one further pass.
         slot = max(self._scrubbed_ms, wall_ms - PASS_MS) // slot_ms + 1
         self._scrubbed_ms = min(slot * slot_ms, wall_ms)
-        # The id keeps the owners of a partition from reading it at the same time.
+        # Adding the member's id gives each owner another slot for a partition, so that the owners
+        # do not read it at the same time.
         partition = (slot + int.from_bytes(state.node_id)) % partitions
         is_due = slot * slot_ms <= wall_ms and partition in state.trees.by_partition
         return state.trees.begin(partition) if is_due else None
@@ -141,7 +146,8 @@ class TreeBuilder(BackgroundTask):
         return left - page.cost
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
-        """Drop the tree, which promises rows that cannot be served. Anti-entropy restores them."""
+        """Drop the tree of a partition that cannot be read, because the tree includes rows that
+        this node cannot serve any more. Anti-entropy restores these rows."""
         self.state.trees.forget(partition)
         # Drop the *horizon*, the time up to which tombstones were collected, or restored rows would
         # count as deleted.
@@ -153,7 +159,8 @@ class TreeBuilder(BackgroundTask):
         return [Report("trees", "WARNING", f"{text}: {error}")] if is_news else []
 
     def _finish(self, build: TreeBuild, effects: list[Effect], now: float) -> None:
-        """Put the new tree in place. If an earlier one differs from it, that one was wrong."""
+        """Put the new tree in place. If it differs from the tree that it replaces, report that the
+        old tree was wrong."""
         trees = self.state.trees
         counters = self.state.counters
         before = trees.finish()  # the tree that it replaces

@@ -6,7 +6,7 @@ the owner has missed, and send just that when it is back.
 
 A *hint* is such a stored note, and its *target* is the owner that has missed the write. On a
 *fallback replica*, which stands in for the target, the hint has the record itself (*with data*). On
-another owner, which has the record anyway, it only names the key (*by reference*).
+another owner, which has the record anyway, the hint only names the key (*by reference*).
 
     - ``fallback_replicas`` and ``hint_targets`` tell a coordinator where hints go.
     - ``serve_hint`` stores them on a fallback replica, and ``serve_fetch_hints`` shows them to a
@@ -14,18 +14,20 @@ another owner, which has the record anyway, it only names the key (*by reference
     - ``HintDelivery`` sends them in pages when the target is up, and deletes those acknowledged.
 
 To *count* the hints is to scan them all, as after a start or a change of owners. That rebuilds the
-totals, and reassigns hints whose target does not own the key. None is delivered meanwhile.
+totals, and reassigns hints whose target does not own the key. No hint is delivered during a count.
 
 A member that leaves cannot wait for a target that is down. Once it is *departing*, which means that
-it owns nothing any more, it sends such hints to a member that stays. That member keeps them for all
-owners.
+it owns nothing any more, it sends such hints to a member that stays. That member stores a hint for
+each owner of the key.
 
 Each target gets one page at a time, within the rate limit of background work. A hint is deleted
 only after its page was acknowledged. Where a hint has to be given up, anti-entropy compares its
 partition instead.
 
-A partition's *horizon* is the time below which its tombstones may be gone, so that owners refuse
-unknown older versions as deleted. It does not rise while a member has a hint of the partition.
+A partition's *horizon* is the time below which its tombstones may be gone. An owner that receives
+an older version, and does not have it, assumes that the version was deleted, and refuses it. So
+that this does not happen to a hinted write, the horizon does not rise while any member has a hint
+of the partition.
 """
 
 from __future__ import annotations
@@ -62,7 +64,8 @@ LOOK_AGAIN_SECONDS: Final = 300.0
 disk error may have been temporary, or the store may have dropped the unreadable rows since."""
 
 NEXT_PAGE_SECONDS: Final = 2.0
-"""The next page from another region arrives within this time, also at the lowest rate."""
+"""If a further page of hints follows from another region, it arrives within this time, even at the
+lowest rate of background work."""
 
 HINTS_FULL: Final = "the storage limit for hints is reached"
 DEPARTING: Final = "this member is leaving the ring, and accepts no hints"
@@ -117,7 +120,8 @@ def _take_page(state: NodeState, peer: bytes, page: m.Hint | m.Renewal) -> list[
     """Merge a page of the hints that another region (*abroad*) has kept for this member."""
     size_bytes = sum(map(len, page.records))
     if len(page.keys) >= limits.HINT_PAGE_ITEMS or size_bytes >= limits.HINT_PAGE_BYTES:
-        # More will follow a full page. Anti-entropy with other regions waits for them.
+        # A full page means that more pages will follow. Anti-entropy with other regions waits until
+        # these pages have arrived.
         state.hints.arriving_until = state.clock.monotonic() + NEXT_PAGE_SECONDS
     repair = m.Replicate(
         id=page.id,
@@ -136,12 +140,12 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return _take_page(state, peer, message)
     if state.node_id in state.ring.departing:
         return refuse(peer, message.id, m.RefusedReason.NOT_READY, DEPARTING)
-    # The sender is leaving, and passes its hints on. These writes may be of any age, because no
-    # horizon has risen past them while it had the hints.
+    # A departing sender passes its hints on. These writes may be of any age, because no horizon has
+    # risen past them while it had the hints.
     is_handed_on = peer in state.ring.departing
-    # A ``Renewal`` extends the expiry of a version. That version is old, but its age as a hint
-    # counts from ``read_at``, when an owner found it alive. The *watermark* is the time below which
-    # this member has promised to create no write.
+    # A ``Renewal`` extends the expiry of a version. The version may be old, but an owner found it
+    # alive at the time ``read_at``. So the renewal is accepted unless ``read_at`` is below the
+    # *watermark*, the time below which this member has promised to create no write.
     is_renewed = type(message) is m.Renewal and message.read_at >= state.horizons.watermark
     try:
         for key, record in zip(message.keys, message.records, strict=True):
@@ -161,8 +165,9 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
     rows: list[Row] | None
     if is_handed_on:
-        # Fetch the hint rows for all owners, even where the hint store's totals show that there are
-        # none. After the first new hint, the totals no longer show that.
+        # Bring the hint rows of all owners into memory, even for an owner that has no hints
+        # according to the hint store's totals. Once the first new hint is added, the totals no
+        # longer rule out stored rows, so the rows of the other keys are read.
         hints = [
             row_keys.hint_row(owner, key)
             for key in message.keys
@@ -206,8 +211,9 @@ def _keep_for_owners(state: NodeState, found: dict[bytes, bytes]) -> list[Row]:
 
 
 def _awaited_owners(state: NodeState, partition: int) -> list[NodeId]:
-    """The owners for which hints are kept. A lost owner never returns, and its hints would take the
-    room of the copy that replaces it. So they go to the other owners, if those are a majority."""
+    """The owners for which hints are kept. An owner that was removed as *lost* never returns, and
+    hints for it would take room that the copy which replaces it needs. So lost owners are left out,
+    provided that the other owners are a majority."""
     owners = [*state.ring.replicas(partition)]
     living = [*filter(state.ring.is_member, owners)]
     return living if 2 * len(living) > len(owners) else owners
@@ -218,9 +224,9 @@ def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
     ring = state.ring
     members = [target]
     if state.node_id in ring.departing:
-        # Only members that may vote can keep the hints. The others have no data directory although
-        # the ring has some, or are in a region without data. ``peers.full`` are those whose disks
-        # refuse writes.
+        # Only members that may vote on changes of the ring can keep the hints. A member may not
+        # vote if it has no data directory while other members have one, or if its region stores no
+        # data. ``peers.full`` are those whose disks refuse writes.
         able = set(voters_of(ring.record)) - state.peers.full - {target}
         staying = [it.node_id for it in ring.record.members if it.state is MemberState.UP]
         members += sorted([it for it in staying if it in able], key=lambda it: it in ring.abroad)
@@ -277,7 +283,7 @@ class HintDelivery(Mechanism):
     """The deliveries of one member to all targets.
 
     Attributes:
-        progress: by target.
+        progress: how far the delivery to each target has got.
         calls: sends the pages. ``calls.open`` has those that await an acknowledgement, by target.
             Each answer or timeout goes to ``_on_outcome``.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
@@ -286,7 +292,8 @@ class HintDelivery(Mechanism):
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.progress: dict[NodeId, DeliveryProgress] = {}
-        # ``ignores=()``: even a ``Refresh``, which normally leaves a call open, ends it.
+        # With ``ignores=()``, every answer ends a call. That includes a ``Refresh``, the peer's
+        # notice that it has a newer topology, which normally leaves the call open.
         self.calls = RpcCaller(state.calls, self._on_outcome, ignores=(), require=self._require)
         self.due = 0.0
         self._rate = state.load.background_rate
@@ -304,7 +311,7 @@ class HintDelivery(Mechanism):
             return []
         self.due = state.deadlines.next_upkeep(now)
         if state.ring.topology is None or state.health.refusal:
-            return []  # It has no place in a ring. Its hints stay for ``dynamokv rescue``.
+            return []  # This member has no place in a ring. Its hints stay for ``dynamokv rescue``.
         busy = self.calls.open.keys() | hints.by_target.keys()
         self.progress = {target: it for target, it in self.progress.items() if target in busy}
         effects: list[Effect] = []
@@ -368,7 +375,7 @@ class HintDelivery(Mechanism):
                 progress.cursor = page.next
                 self.due = min(self.due, now + self._rate.pause(now))
             else:
-                self.recount()  # The totals have promised hints that are not there.
+                self.recount()  # The totals include hints that are not in the store.
             return effects
         progress.page = page
         receiver = receivers[progress.turn % len(receivers)]
@@ -386,22 +393,25 @@ class HintDelivery(Mechanism):
         if receiver == target and target not in ring.abroad:
             return m.Replicate(id, ring.version, budget_ms=0, keys=page.keys, records=page.records)
         # A target in another region merges a ``Hint`` for itself, in ``_take_page``. Any other
-        # receiver is sent the epoch, so that it first learns that this member is departing.
+        # receiver is sent the epoch of the ring record in place of the topology's version, so that
+        # it first learns that this member is departing.
         version = ring.version if receiver == target else ring.epoch
         return m.Hint(id, version, budget_ms=0, target=target, keys=page.keys, records=page.records)
 
     # --- the outcome of a page --------------------------------------------------------------------
 
     def _require(self, call: Rpc[NodeId], answer: RpcResult) -> None:
-        """Before ``_on_outcome``: read the hints that it will delete. Raises ``WouldBlock``."""
+        """Before ``_on_outcome``: read the hints that ``_on_outcome`` will delete. Raises
+        ``WouldBlock``."""
         if is_receipt(answer, of_owner=call.peer == call.subject):
             sent = self.progress[call.subject].page.rows
             self.state.reader.working_set.require([hint_key for hint_key, _ in sent])
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
-        """Only a *receipt* deletes hints: an answer that the records are durable, or the target's
-        word that they were deleted. Any other page is sent again later. ``call.subject`` is the
-        target, and ``call.peer`` the receiver."""
+        """Handle the answer to a page. The hints are deleted only after a *receipt*: an answer that
+        the records are durable, or an answer of the target itself that they were deleted. After any
+        other outcome, the page is sent again later. ``call.subject`` is the target, and
+        ``call.peer`` the receiver."""
         progress = self.progress[call.subject]
         if is_receipt(answer, of_owner=call.peer == call.subject):
             return self._on_taken(call.subject, progress)
@@ -434,7 +444,9 @@ class HintDelivery(Mechanism):
         if changed:
             self.calls.cancel_all()
             self.recount(was_exact=True)
-            self.due = self.state.clock.monotonic()  # leftovers and a leave wait for the count
+            # Count at once, because deleting moved partitions and leaving the ring both wait for
+            # the count.
+            self.due = self.state.clock.monotonic()
 
     # --- counting and reassigning -----------------------------------------------------------------
 
@@ -451,17 +463,19 @@ class HintDelivery(Mechanism):
     def on_write_failed(self) -> list[Effect]:
         """The disk has refused a write, perhaps with hints, so count them again.
 
-        If there were none, count at once. No tombstone is collected during a count, and a full disk
-        refuses write after write, so it might otherwise never be freed.
+        If this member had no hints, count at once. No tombstone is collected during a count. A full
+        disk refuses write after write, so counts could otherwise follow each other without a gap,
+        and the disk would never be freed.
         """
         had_none = self.state.hints.counted and not self.state.hints.by_target
         self.recount()
         return self._count_hints() if had_none else []
 
     def recount(self, *, was_exact: bool = False) -> None:
-        """Begin to count all hints again, because the totals may be wrong. ``was_exact``: they were
-        right, and only owners have changed, so a member that had no hints still has none."""
-        # A count takes several ticks. Clear the timer, or each of them would restart it.
+        """Begin to count all hints again, because the totals may be wrong. ``was_exact`` says that
+        the totals were right, and only owners have changed, so a member that had no hints still has
+        none."""
+        # A count takes several ticks. Clear the timer, or each tick would restart the count.
         self._look_again_at = math.inf
         self.state.hints.recount(was_exact=was_exact)
 
@@ -470,7 +484,7 @@ class HintDelivery(Mechanism):
         to find out what their target misses."""
         state = self.state
         state.counters["hints_dropped"] += len(page.gone)
-        # ``unhinted`` has the partitions that it compares for that reason.
+        # Anti-entropy compares the partitions in ``unhinted``.
         state.hints.unhinted.update(StoredHint.read(at, value).partition for at, value in page.gone)
         # ``are_new``: these hints were read in this step, so they cannot have changed since.
         return self._store(state.hints.forget(page.gone, are_new=True))
@@ -483,8 +497,9 @@ class HintDelivery(Mechanism):
 
     def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:
         """Delete the *strays*: hints whose key has moved to other owners, or whose target is lost.
-        One with data becomes a hint for every present owner. One by reference is not needed,
-        because its row stays until an owner has it."""
+        A stray with data becomes a hint for every present owner. A stray by reference is not
+        needed, because this member keeps the record that it names until an owner has that
+        record."""
         state = self.state
         kept: dict[bytes, bytes] = {}
         for at, value in strays:

@@ -3,11 +3,11 @@
 Each member has a *background rate*, a limit for repair and copying, which falls when its client
 requests become slow. The receiver of a partition copies at its own rate. A newcomer serves no
 requests yet, so by itself it would copy at full speed, whatever that costs the owners. So the
-owners send it ``SlowDown``, which counts like slow requests of its own, as an explicit congestion
-notification does (RFC 3168).
+owners send it ``SlowDown``. The newcomer then lowers its rate as if its own requests were slow.
+Explicit congestion notification (RFC 3168) works in the same way.
 
 The *pace* says how readily the rate yields to requests. ``PATIENT`` is for moves that can wait, and
-``USUAL`` for ordinary repair. ``URGENT`` yields only down to a high floor.
+``USUAL`` for ordinary repair. At ``URGENT``, the rate falls too, but never below a high minimum.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ def set_pace(
 
     Args:
         receives: partitions move to this node.
-        begins: none did before, and they have yet to be copied. The rate then starts low.
+        begins: partitions have just begun to move to this node, and have yet to be copied. The rate
+            then starts low.
         is_hurried: a member is about to stop, and hands its partitions over.
     """
     has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
@@ -51,8 +52,8 @@ def set_pace(
 
 
 def _misses_copies(record: RingRecord) -> bool:
-    """Whether a partition, in some region, has lost its majority, or has fewer copies than the
-    ring needs for safety (``safe_n``). Any further copies that it lacks can wait."""
+    """Whether a partition, in some region, has lost its majority, or has fewer copies than the ring
+    needs for safety (``safe_n``). Missing copies beyond that number are not urgent."""
     lost = {member.node_id for member in record.members if member.state is MemberState.LOST}
     groups = {it for owners in set(record.owners) for it in record.by_region(owners).values()}
     return any(len(set(group) - lost) < max(record.safe_n, len(group) // 2 + 1) for group in groups)
@@ -63,8 +64,8 @@ def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:
     seconds. If the rate falls, tell the members that copy from this one to slow down too."""
     # The rate must not take the round trips to distant members for signs of load.
     state.load.background_rate.set_distances(state.round_trips.distances.values())
-    # ``tick`` adapts the rate at intervals. It is true if it has just done so, and found this node
-    # itself hindered: its requests are slow, or its event loop lags.
+    # ``tick`` adapts the rate at intervals. It returns true if it has just done so, and has found
+    # this node itself hindered: its requests are slow, or its event loop lags.
     if not state.load.background_rate.tick(now, lag):
         return []
     return [Send(peer, SlowDown()) for peer in sorted(_receivers(state.ring) & state.peers.up)]

@@ -4,8 +4,9 @@ A partition moves in two phases. First its future owner copies it from one *sour
 keys that change meanwhile. Then the move becomes *joint*: writes go to the old and the new owners.
 At that point this module fetches the noted rows from the source, page by page.
 
-It only saves work. Anti-entropy verifies the copy afterwards, and would find these rows too, but by
-reading the whole partition on both sides. After a catch-up it mostly finds equal Merkle roots.
+The catch-up only saves work. Anti-entropy verifies the copy afterwards, and would find these rows
+too, but by reading the whole partition on both sides. After a catch-up it mostly finds equal Merkle
+roots.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class CatchUp(Mechanism):
         self.events = {ChangesStored: lambda stored: self._end_page(stored.following)}
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        """Queue the copied partitions whose moves have become joint."""
+        """Put into ``behind`` the copied partitions whose moves have become joint."""
         for partition in sorted(changed):
             self.behind.pop(partition, None)
             source = self.sources.pop(partition, None)
@@ -89,8 +90,9 @@ class CatchUp(Mechanism):
         return self._calls.send(source, source, self._page, limits.EXCHANGE_RETRY_SECONDS)
 
     def _require(self, _: Rpc[NodeId], message: RpcResult) -> None:
-        """Before ``_on_outcome``: read the own records, without their values. If they have to be
-        fetched from the disk, this raises ``WouldBlock``, and the answer comes again."""
+        """Before ``_on_outcome``: read the local records of the fetched keys, without their values.
+        If they have to be fetched from the disk, this raises ``WouldBlock``, and the answer comes
+        again."""
         if type(message) is ChangesFetched:
             self.state.reader.working_set.require(message.keys, heads=True)
 
@@ -113,7 +115,8 @@ class CatchUp(Mechanism):
         state.counters["repaired_by_exchange_fetched"] += len(rows)
         # ``following`` is the row key at which the source's next page begins; empty after its last.
         stored = ChangesStored(message.id, message.following)
-        # Either event leads to ``_end_page``. After a failed write, that gives up.
+        # Both events lead to ``_end_page``. After a failed write, ``following`` is empty, so the
+        # catch-up of these partitions is given up.
         return [
             Write(state.reader.stage(rows), then=stored, otherwise=stored._replace(following=b""))
         ]

@@ -1,15 +1,16 @@
 """Ownership handoff: a former owner sends the present owners the rows that they may lack.
 
-A member cannot simply delete a partition that has moved away. A move ends even if one owner is down
-or cut off, and is only sure to carry the writes that a quorum has. The writes at ``ONE`` or ``ANY``
-that the absent owner has acknowledged may be nowhere else. That member therefore *owes* these
-partitions to their new owners, and keeps their rows until it has handed them off.
+A member cannot simply delete a partition that has moved away. A move ends even if one of the old
+owners is down or cut off, and it is only sure to carry over the writes that a quorum has. The
+absent owner may have acknowledged writes at ``ONE`` or ``ANY`` that no other member has. That
+member therefore *owes* these partitions to their new owners, and keeps their rows until it has
+handed them off.
 
 The rows go to all owners that are up, one page at a time. A *receipt* is one owner's answer that it
-has stored a page, or knows its records to be deleted. After the receipt for its last page, a
-partition is *released*: its rows may be deleted.
+has stored a page, or knows that the page's records were deleted. After the receipt for its last
+page, a partition is *released*: its rows may be deleted.
 
-A page is an ordinary repair, so owners need no further handler for it.
+A page is sent as an ordinary repair message, so owners need no further handler for it.
 
 Source: Riak's ownership handoff, after which a virtual node deletes its data.
 """
@@ -48,8 +49,8 @@ class _Shipment:
     """The rows that are on their way.
 
     Attributes:
-        following: for each of their partitions, the key at which its next page begins.
-        receivers: for each of them, the owners that were sent its rows.
+        following: for each partition with rows on their way, the key at which its next page begins.
+        receivers: for each of these partitions, the owners that were sent its rows.
         receipts: the owners that have taken their part.
         refusal: the last reason that an owner has given.
     """
@@ -65,8 +66,8 @@ class OwnershipHandoff(BackgroundTask):
 
     The base class calls ``step`` at the time ``due``, which ``sleep`` puts off and ``wake`` brings
     forward. ``has_turn`` says whether the rate limit of background work allows a read. ``back_off``
-    enters a partition in ``failed``, and returns its failures in a row. It is then left alone until
-    ``retry_at``.
+    enters a partition in ``failed``, and returns its failures in a row. The partition is then left
+    alone until ``retry_at``.
 
     Args:
         custody: knows the partitions that are owed, and which of their rows the owners may lack.
@@ -109,28 +110,30 @@ class OwnershipHandoff(BackgroundTask):
         if not owed or self._calls.open:
             return self.sleep()
         due = [p for p in owed if self.retry_at(p) <= now]
-        # With a ``refusal``, this member has no place in the ring.
+        # ``health.refusal`` is set if this member has no place in the ring, and so must send
+        # nothing.
         if not due or state.health.refusal:
             return self.sleep(now + RETRY_SECONDS)
         if not all(map(self._has_all_rows, due)) or not self.has_turn(now):
             pause = self._rate.pause(now) if state.health.writable else RETRY_SECONDS
             return self.sleep(now + pause)
-        # An owner refuses a page as a whole. So a partition that has failed gets one of its own.
+        # An owner refuses a page as a whole. So a partition that has failed before is sent in a
+        # page of its own, where it cannot hold up other partitions.
         fresh = [p for p in due if p not in self.failed]
         effects = self._send(fresh or [min(due, key=self.retry_at)], now)
         self.due = math.inf if self._calls.open else now + self._rate.pause(now)
         return effects
 
     def on_damage(self, partition: int, error: StorageError) -> list[Effect]:
-        """Try again later. The damaged rows of a partition that has moved away are given up
-        meanwhile, and the others become readable."""
+        """Try again later. Meanwhile the store gives up the damaged rows, because the partition has
+        moved away. The partition's other rows can then be read."""
         self.state.counters["damaged_reads"] += 1
         return self._fail(partition, str(error))
 
     def _has_all_rows(self, partition: int) -> bool:
-        """Whether the writes of earlier topologies are in the store. They are once the present
-        topology is stored. A full disk refuses that, so there it is enough that no write is under
-        way."""
+        """Whether all writes that were accepted under earlier topologies have reached the store.
+        That is so once the present topology is stored. A full disk cannot store the topology, so in
+        that case it is enough that no write of the partition is under way."""
         state = self.state
         rows = row_keys.partition_range(partition)
         is_stored = state.ring.stored_epoch >= state.ring.epoch
@@ -148,8 +151,9 @@ class OwnershipHandoff(BackgroundTask):
         for partition in partitions:
             if left <= 0 or room <= 0:
                 break
-            # The rows that the owners may lack, from behind the last receipt. ``scan`` returns
-            # ``None`` while they are fetched from the disk, or after ``on_damage``.
+            # The rows that the owners may lack, beginning after the last page that has a receipt.
+            # ``scan`` returns ``None`` while they are fetched from the disk, or after
+            # ``on_damage``.
             rows = partial(self._custody.unproved_rows, partition)
             if not (read := self.scan(partition, rows, left, room)):
                 # Beginning a scan costs as much as reading this many rows.
@@ -194,8 +198,8 @@ class OwnershipHandoff(BackgroundTask):
         return self._calls.send(owner, owner, message, seconds)
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
-        """An owner has answered, or failed to. After the last one, each partition goes on if it has
-        a receipt from any of its receivers."""
+        """An owner has answered, or failed to. Once all owners have done so, each partition goes on
+        to its next page if it has a receipt from any of its receivers."""
         page = self._page
         effects = list[Effect]()
         if is_receipt(answer, of_owner=True):
@@ -214,8 +218,8 @@ class OwnershipHandoff(BackgroundTask):
         return effects
 
     def _advance(self, partition: int, following: bytes) -> None:
-        """The owners have a page, or it had nothing to send. ``following`` is the first key of the
-        next; empty if the partition is done."""
+        """Note that a partition's page has a receipt, or had no rows to send. ``following`` is the
+        first key of the next page, and is empty if the partition is done."""
         self.failed.pop(partition, None)
         self._custody.on_receipt(partition, following)
         if not following:
@@ -234,7 +238,8 @@ class OwnershipHandoff(BackgroundTask):
 
 
 def _is_sound(record: bytes) -> bool:
-    """Whether a record can be decoded. An owner would refuse the whole page for one that cannot."""
+    """Whether a record can be decoded. An owner would refuse the whole page if one of its records
+    could not be decoded."""
     try:
         records.check(record)
     except ValueError:

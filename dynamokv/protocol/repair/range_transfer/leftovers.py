@@ -7,22 +7,22 @@ Over several calls of ``delete_some``, a partition goes through these stages:
     - It waits until its owners are known to have all of these rows, or a write could be lost.
     - Its *horizon*, the time up to which its tombstones were collected, is deleted: in memory and
       then on the disk. While a member has a horizon, it assumes that each older version that it
-      lacks was deleted. It would then refuse the very rows that it has dropped, if the partition
-      came back.
+      lacks was deleted. If the member kept the horizon, it would refuse the very rows that it has
+      dropped, if the partition came back.
     - Its whole key range is *dropped*, once. Rows that are still found then are deleted in pages.
     - A scan finds it empty. It leaves ``partitions``, and any copy that waits for it begins.
 
 Deletions count against the rate limit of background work, because a move leaves as many rows as it
 copies.
 
-A stored row says which move a partition's data belongs to::
+A stored row, the *copy row*, says which move a partition's data belongs to::
 
     copy row = version u8 = 1 | began u64     for each partition that this node has copied or left
 
 ``began`` is the topology's epoch at the start of that move, or 0 after the data was deleted. So a
-member that restarts continues its copies, and no others. This module keeps the same epochs in
-memory, in ``ring.copying``. At a next owner, ``ring.holds`` is true once that has the epoch of the
-partition's present move.
+member that restarts can tell the rows of a copy that it should continue from old rows that it has
+to delete. This module keeps the same epochs in memory, in ``ring.copying``. At a future owner,
+``ring.holds`` is true once ``ring.copying`` has the epoch of the partition's present move.
 """
 
 from __future__ import annotations
@@ -48,11 +48,13 @@ COPY_VERSION: Final = 1
 _COPY: Final = Struct(">BQ")
 
 DROP_ROWS: Final = limits.COLLECT_STEP_ROWS
-"""What a drop costs of the background rate, in rows. Writes wait for its syncs."""
+"""The number of rows that are charged to the rate limit of background work for dropping one
+partition. A drop is not free, because other writes wait while it syncs the disk."""
 
 URGENT_BEGIN_ROWS: Final = 4
-"""What the beginning of an urgent copy costs of a step, in rows. A busy member takes only a few
-steps a second, and a hand-over may bring it hundreds of partitions."""
+"""The number of rows that are charged to a step's budget when an urgent copy begins. It is small,
+so that one step can begin many copies. A busy member takes only a few steps a second, and a
+hand-over may bring it hundreds of partitions."""
 
 
 class Leftovers:
@@ -61,11 +63,12 @@ class Leftovers:
     Args:
         owners_may_lack: whether this member may have the only copy of some rows of a partition.
         on_emptied: called with each partition of which the store has no row any more.
-        on_copy_begins: called next, if a copy has waited for that.
+        on_copy_begins: called after ``on_emptied``, if a copy has waited for the partition to be
+            empty.
 
     Attributes:
-        partitions: an ordered set, which the caller fills. They are emptied in this order, after
-            those that a copy waits for.
+        partitions: an ordered set, which the caller fills. The partitions that a copy waits for are
+            emptied first, and then the others in this order.
     """
 
     def __init__(
@@ -97,7 +100,7 @@ class Leftovers:
         self.partitions: dict[int, None] = {}
         # The partitions that this node has copied or left before.
         self._held_before: set[int] = set()
-        # Those for which a *drop*, the deletion of their whole key range, has been tried.
+        # The partitions for which a *drop*, the deletion of their whole key range, has been tried.
         self._dropped: set[int] = set()
         self._cursor = b""  # the last key that a scan has found
 
@@ -109,14 +112,14 @@ class Leftovers:
                     continue
                 partition = int.from_bytes(key[len(row_keys.COPIES) :])
                 _, began = _COPY.unpack(value)
-                # Otherwise the data was deleted, and no copy is under way.
+                # An epoch of 0 means that the data was deleted, and no copy is under way.
                 if began:
                     self._ring.copying[partition] = began
                 self._held_before.add(partition)
         except StorageError:
-            # Copies of unknown moves begin again. Any partition may have been left before, so take
-            # a new id in vector clocks, for the reason given in ``delete_some``. No write is lost,
-            # so the operator gets no warning.
+            # Without the copy rows, all copies under way have to begin again. Any partition may
+            # have been left before, so take a new id in vector clocks, for the reason given in
+            # ``delete_some``. No write is lost, so the operator gets no warning.
             self._counters["damaged_reads"] += 1
             self._ring.copying.clear()
             self._dots.take_new_actor(warns=False)
@@ -130,9 +133,11 @@ class Leftovers:
 
     def carry_over(self, following: RingRecord) -> list[Effect]:
         """Keep the rows of a partition if the topology ``following`` ends a move in which this node
-        held them, and at once begins another move to this node. Call it before adopting that.
+        held them, and at once begins another move to this node. Call this before adopting
+        ``following``.
 
-        They can count as the new copy, because no tombstone is collected while a partition moves.
+        The kept rows can count as the new copy, because no tombstone is collected while a partition
+        moves.
         """
         me = self._ring.node_id
         rows = list[Row]()
@@ -154,7 +159,7 @@ class Leftovers:
         return [it for it in self.partitions if not self._owners_may_lack(it)]
 
     def delete_some(self, began: dict[int, int]) -> list[Effect]:
-        """Delete the next rows, and begin the copies of partitions that have none any more.
+        """Delete the next rows, and begin the copies of partitions that have no old rows any more.
 
         Args:
             began: partitions that this node is about to copy, with the epochs of their moves.
@@ -180,8 +185,9 @@ class Leftovers:
                 left -= limits.TREE_BEGIN_ROWS
                 continue
             except StorageError:
-                # Try again after the others. The damaged rows of a partition that has moved away
-                # are given up meanwhile, and the others become readable.
+                # Try again after the other partitions. Meanwhile the store gives up the damaged
+                # rows, because the partition has moved away. The partition's other rows can then be
+                # read.
                 self._counters["damaged_reads"] += 1
                 self.partitions[partition] = self.partitions.pop(partition)
                 left -= limits.TREE_BEGIN_ROWS
@@ -216,16 +222,17 @@ class Leftovers:
 
     def _delete(self, partition: int, page: list[bytes]) -> list[Effect]:
         """Drop a partition as one range. That needs no deletion marker for each row, for which a
-        full disk has no room. If the drop has failed, or the engine has none, delete this page."""
+        full disk has no room. If the drop has failed, or the engine cannot drop ranges, delete the
+        rows of this page one by one."""
         now = self._clock.monotonic()
         self._held_before.add(partition)
         if partition in self._dropped:
             self._rate.spend(now, 0, len(page))
             return [Write(self._reader.stage((key, None) for key in page))]
         if partition in self._horizons.dropped:
-            # The horizon is still on the disk. A range drop is not ordered with writes, so a
-            # crash could leave the horizon without the rows. Wait until it is deleted: any write,
-            # even an empty one, makes the node try that deletion again.
+            # The horizon is still on the disk. A range drop is not ordered with writes, so a crash
+            # could leave the horizon without the rows. Wait until the horizon is deleted: any
+            # write, even an empty one, makes the node try that deletion again.
             return [Write(NO_ROWS)]
         self._dropped.add(partition)
         self._rate.spend(now, 0, DROP_ROWS)

@@ -6,8 +6,8 @@ A copy that would reach the reserve goes through two stages:
 
     - It is *held back*: nothing more is fetched for it. It stays in this stage while the member
       deletes partitions that have moved away, because those will make room.
-    - Otherwise it is *stopped* after ``STOP_SECONDS``. The member reports that, and the leader
-      aborts the move, which frees its rows.
+    - If no such deletion is under way, the copy is *stopped* after ``STOP_SECONDS``. The member
+      reports that, and the leader aborts the move, which frees its rows.
 
 Rules:
     - A copy in its joint phase is never held back. It lacks only the latest writes, and requests
@@ -15,12 +15,13 @@ Rules:
     - A partition that returns to this member is not held back either. In a region of two members,
       one may *step aside*: it leaves its partitions to the other, keeps their rows, and takes them
       back later. The member has to remember which partitions it has owned, because the topology
-      cannot tell. It looks the same if a hurried leave has left a single owner, and this member is
-      a new one that has to copy everything.
+      cannot tell. The topology would look the same if another member had left in a hurry, and this
+      member were a newcomer that has to copy everything.
     - If a copy had received rows when it was stopped, its partition counts as twice as large from
       then on. So a partition that cannot fit is tried only a few times. The assumed size is
       forgotten when the partition's owners store less.
-    - If a new member has to stop a copy while its start waits for its partitions, the start fails.
+    - A new member's start may wait until the member has copied its partitions. If one of these
+      copies is stopped, the start fails.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ STOP_SECONDS: Final = 2.0
 notice what was deleted."""
 
 ROW_BYTES: Final = 200
-"""About what a store needs for a row beside its record."""
+"""Roughly the bytes that a store needs for each row, in addition to the row's record."""
 
 SHRUNK_SHARE: Final = 7 / 8
 """The owners of a large partition have shrunk if they store less than this share of what they
@@ -96,13 +97,14 @@ class RoomGuard(Mechanism):
         self._store = state.store.room  # its size and limit; ``None`` if it has no limit
         # The partitions that this member owns, or takes back after it has stepped aside.
         self._owned = frozenset[int]()
-        # Those whose rows fill its store: it owns them, has copied them, or has yet to delete them.
+        # The partitions whose rows fill its store: it owns them, has copied them, or has yet to
+        # delete them.
         self._held = frozenset[int]()
         self._stopped = frozenset[int]()
         self._has_held_back = False  # since the last upkeep
         self._has_seen_topology = False
         self._refused: dict[int, int] = {}  # by partition, the size of records that did not fit
-        self._growth = 1.0  # what the store needs for a byte of the latest records
+        self._growth = 1.0  # bytes in the store for each byte of the latest fetched records
         self._stuck_since = inf  # since when copies lack room that no deletion will bring
         # The partitions whose copies were stopped. Their assumed sizes are reported to the leader.
         self._large: dict[int, _AssumedSize] = {}
@@ -139,8 +141,9 @@ class RoomGuard(Mechanism):
         self._has_seen_topology = True
 
     def _owned_before(self, record: RingRecord) -> list[int]:
-        """The partitions that move to this member, and were its own until then. A restart forgets
-        which those are. In a region of two members, it then assumes all whose rows it has kept."""
+        """The partitions that move to this member, and were its own until then. After a restart,
+        the member does not remember which partitions those are. In a region of two members, it then
+        takes all moving partitions whose rows it has kept."""
         state = self._state
         moving = self._incoming.moving
         if self._has_seen_topology:
@@ -186,7 +189,7 @@ class RoomGuard(Mechanism):
         return effects + self._reports.tell(room, now)
 
     def _stop(self, partitions: frozenset[int]) -> list[Effect]:
-        """These copies are stopped now, and no others."""
+        """Make these partitions the set of stopped copies, and report those that are new in it."""
         new = partitions - self._stopped
         self._stopped = partitions
         if not new:
@@ -224,8 +227,8 @@ class RoomGuard(Mechanism):
         return limit_bytes - reserve_of(limit_bytes) - self._used_bytes() - queued_bytes
 
     def _used_bytes(self) -> float:
-        """The size of the data, without what gives way to it: garbage, cache entries, and the
-        images that are kept for backups."""
+        """The size of the data, without what the store removes when it needs room: garbage, cache
+        entries, and the old rows that are kept for backups."""
         assert self._store is not None
         return max(0.0, self._store.lasting_bytes - self._state.reader.image_bytes)
 

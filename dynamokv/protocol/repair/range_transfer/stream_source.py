@@ -12,10 +12,10 @@ Each block is read from the store as it is then, so any owner can continue a str
 begun. Only durable (*visible*) rows are sent: a peer must not learn of a write that may get lost.
 
 From a stream's first block on, the partition's Merkle tree notes the keys that are written. After
-too many writes it gives that up, and anti-entropy has to find them.
+too many writes the tree stops noting keys, and anti-entropy has to find the changed keys.
 
 An *importer* sends blocks too, although it is no owner yet. It fetches a partition from another
-region for all new owners in its own.
+region for all new owners in its own region.
 """
 
 from __future__ import annotations
@@ -39,14 +39,16 @@ from dynamokv.records.keys import partition_range
 from dynamokv.wire.messages import RefusedReason, blocks
 
 PAUSE_SECONDS: Final = 1.0
-"""For this long after a block, more are expected, so the deletion of old partitions waits."""
+"""For this long after it has served a block, a member expects further requests for blocks, and
+postpones the deletion of partitions that have moved away."""
 
 
 class StreamSource(Mechanism):
-    """Answers the members that copy partitions of this one.
+    """Answers the members that copy partitions from this member.
 
     Args:
-        incoming: the partitions that move to this member, of which it may be the importer.
+        incoming: the partitions that move to this member, because it may be the importer of some of
+            them.
     """
 
     def __init__(self, state: NodeState, incoming: IncomingPartitions) -> None:
@@ -95,9 +97,9 @@ class StreamSource(Mechanism):
         self._incoming.sends_until = state.clock.monotonic() + PAUSE_SECONDS
         tree = state.trees.tree(message.partition)
         if tree is not None and tree.written is None:
-            # ``written`` has the noted keys, and is ``None`` while none are noted. The tree notes
-            # a key when it hashes its queued writes, which ``root`` makes it do. So hash the
-            # earlier ones first: the blocks have them, and they need no note.
+            # ``written`` has the noted keys, and is ``None`` while none are noted. The tree notes a
+            # key when it hashes its queued writes, which ``root`` makes it do. So hash the earlier
+            # writes first: the blocks have them, and they need no note.
             tree.root()
             tree.written = set()
         size_bytes = min(message.size_bytes, limits.ANSWER_BYTES_MAX)
@@ -155,7 +157,7 @@ class StreamSource(Mechanism):
 
     def _serves(self, peer: bytes, partition: int) -> bool:
         """Whether this member can stream a partition to this peer: its engine reads blocks, it owns
-        or imports the partition, and no read of that has failed."""
+        or imports the partition, and no read of the partition has failed."""
         state = self.state
         return (
             state.reader.can_stream

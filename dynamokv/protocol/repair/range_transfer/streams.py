@@ -9,19 +9,21 @@ order, as blocks in the storage engine's format::
     _install, on_installed   the store takes the table in, with the Merkle hashes of its rows
 
 The next blocks arrive meanwhile. They come from one of the nearest owners that are up. In a new
-region they come from the *importer*, the one member there that fetches it from another region.
+region they come from the *importer*, the one member there that fetches the partition from another
+region.
 
 A stream is no snapshot, because its blocks are read at different times. That is safe, since it runs
 only in the first phase of a move, in which the copy counts in no quorum, and no tombstone of the
 partition is collected. In the second, *joint* phase, ``catch_up`` fetches up to 4,096 keys that
 were written meanwhile, and anti-entropy finds any others.
 
-Streams need the default storage engine on both sides. Without it, or after six failures in a row,
-anti-entropy copies the partition instead.
+Streams need the default storage engine on both sides. Without that engine, or after six failures in
+a row, anti-entropy copies the partition instead.
 
-There is one table at a time. Each is installed only if the store has no later row in its
-partitions. So the store's last key of a partition is always a safe place to resume. A stream ends
-when its last block is installed, and the copy then counts as equal to that of its source.
+Only one table is built and installed at a time. A table is installed only if, in each of its
+partitions, the store has no row at or after the table's first key. So the store's last key of a
+partition is always a safe place to resume. A stream ends when its last block is installed, and the
+copy then counts as equal to that of its source.
 """
 
 from __future__ import annotations
@@ -54,16 +56,18 @@ TABLE_BLOCKS: Final = 16
 """A table has the size of this many full blocks. Two tables' worth are in memory at a time."""
 
 TABLE_BLOCKS_MAX: Final = 32
-"""Small blocks in one table. One step adds all their Merkle trees."""
+"""The most blocks in one table, however small they are. The number is limited because one step adds
+the Merkle trees of all these blocks."""
 
 TABLE_WAIT_SECONDS: Final = 2.0
-"""Time for which a block waits for others. It bounds the work that a kill undoes."""
+"""The longest time for which a block waits for further blocks to fill a table. That bounds the work
+that is lost if the process is killed."""
 
 SMALLEST_BLOCK: Final = 1 / 16
 """The share of a full block that is asked for at a low background rate."""
 
 ROWS_PER_CHARGE: Final = 16
-"""Streamed rows that cost the background rate as much as one row of anti-entropy."""
+"""This many streamed rows cost the background rate as much as one row of anti-entropy."""
 
 FAILURES_MAX: Final = 6
 """Failures in a row after which a stream is given up: two for each of three owners."""
@@ -72,7 +76,7 @@ RETRY_SECONDS: Final = 0.2
 """Pause after a failure, and before the store is asked again to install a table."""
 
 IMPORTER_SECONDS: Final = 0.2
-"""Pause before an importer is asked again, whose own copy has not arrived."""
+"""The pause before an importer is asked again, if the importer's own copy had not arrived yet."""
 
 
 @dataclass(slots=True, eq=False)
@@ -82,7 +86,8 @@ class PartitionStream:
     Attributes:
         start: the first key of the next block; ``None`` until it is looked up.
         source: the member that was last chosen to send it.
-        owner: the owner that these rows come from: the source, or else the importer's source.
+        owner: the owner that these rows come from: normally ``source`` itself. If ``source`` is an
+            importer, this is the owner that the importer copies from.
     """
 
     partition: int
@@ -125,8 +130,8 @@ class StreamReceiver(Mechanism):
     """The incoming streams of one node.
 
     Args:
-        on_ended: called with a partition, and the source of its last block; ``None`` if its stream
-            was given up.
+        on_ended: called when a stream ends, with the partition and the source of its last block.
+            The source is ``None`` if the stream was given up.
         on_caught_up: called when partitions have left ``catch_up.behind``.
         may_write: whether this run's start is recorded on the disk. Before that, a restart would
             trust the Merkle trees of the last clean shutdown, which lack any streamed rows.
@@ -136,7 +141,7 @@ class StreamReceiver(Mechanism):
 
     Attributes:
         by_partition: the streams that have not ended, in key order.
-        catch_up: what follows a stream that has ended.
+        catch_up: after a stream has ended, fetches the rows that were written during it.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
@@ -180,7 +185,8 @@ class StreamReceiver(Mechanism):
         streams = self.by_partition
         for partition in [p for p in streams if p in changed or p not in moving]:
             self._forget(streams.pop(partition))
-            # Its request may have filled the window, and no outcome will start the next stream.
+            # The cancelled request may have been the one that filled the window of open requests.
+            # No answer will come to start the next stream, so a tick has to.
             self.due = self.state.clock.monotonic()
         new = [p for p in changed if p in moving and not moving[p].joint]
         if new and self.state.reader.can_stream:  # only the default engine can
@@ -198,8 +204,8 @@ class StreamReceiver(Mechanism):
         self._offers.forget(peer)
 
     def close(self) -> list[Effect]:
-        """Stop all streams for a clean shutdown. That saves the Merkle trees, so first invalidate
-        those whose partitions the table under way may still change."""
+        """Stop all streams for a clean shutdown. A clean shutdown saves the Merkle trees. So first
+        invalidate the trees of the partitions that the table under way may still change."""
         for piece in self._table.pieces if self._table is not None else ():
             self.state.trees.lost_track(piece.block.start)
         self.by_partition.clear()
@@ -211,7 +217,8 @@ class StreamReceiver(Mechanism):
         self._on_ended(stream.partition, source)
 
     def _forget(self, stream: PartitionStream) -> None:
-        """Drop the blocks of a stream that no table has yet, and the request for the next one."""
+        """Drop the blocks of a stream that are not in a table yet, and cancel the request for its
+        next block."""
         self._pieces = [piece for piece in self._pieces if piece.stream is not stream]
         self._calls.cancel(stream)
         self._window.leave(stream.partition)
@@ -230,7 +237,7 @@ class StreamReceiver(Mechanism):
     # --- time -------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> list[Effect]:
-        # The background rate chooses its floor, below which it never falls, partly by this flag.
+        # The background rate never falls below a minimum, which depends in part on this flag.
         self._rate.is_streaming = bool(self.by_partition or self.catch_up.behind)
         return self._fetch_and_build(now) if now >= self.due else []
 
@@ -300,7 +307,9 @@ class StreamReceiver(Mechanism):
         return effects
 
     def _choose_source(self, stream: PartitionStream, offering: list[NodeId]) -> NodeId:
-        """One of these owners, another after each failure; or else the partition's importer."""
+        """Choose the member to ask: the partition's importer, if it is usable and has made an
+        offer. Otherwise choose one of the ``offering`` owners, and a different one after each
+        failure."""
         partition = stream.partition
         offering = [owner for owner in offering if owner not in self.state.peers.slow] or offering
         stream.owner = offering[(partition + stream.failures) % len(offering)]
@@ -329,8 +338,8 @@ class StreamReceiver(Mechanism):
             return []
         if stream.start is None:
             # Continue behind the last row that the store has. So a stream stores no progress, and
-            # resumes after a restart, a damaged block, or a change of source. A killed receiver
-            # repeats at most 32 MiB.
+            # resumes after a restart, a damaged block, or a change of source. A receiver that was
+            # killed fetches again at most 32 MiB.
             first, end = partition_range(stream.partition)
             try:
                 last = state.trees.rows(stream.partition) and state.reader.last_key(first, end)
@@ -398,7 +407,8 @@ class StreamReceiver(Mechanism):
         del self._pieces[:TABLE_BLOCKS_MAX]
         self._table = table = _Table(pieces, self.state.trees.seed)
         blocks = tuple(piece.block for piece in pieces)
-        # The store gets this member's actor id to report whether a block has its own writes.
+        # The store gets this member's *actor id*, its id in vector clocks, so that it can report
+        # whether a block has writes that this member made.
         return [e.BuildTable(blocks, table.seed, self.state.dots.actor)]
 
     def _awaits_blocks(self) -> bool:
@@ -464,8 +474,8 @@ class StreamReceiver(Mechanism):
                 self.catch_up.sources[stream.partition] = stream.owner or source
                 self._end(stream, source)
         if any(summary.has_own for summary in table.summaries):
-            # The table has a write of this node's own, so the node has lost data. Under the same
-            # actor id, it could reuse a version.
+            # The table has a write that this node once made and did not have any more, so the node
+            # has lost data. Under the same actor id, it could reuse a version.
             state.dots.take_new_actor()
         # A write that was queued during the installation has not seen the table's row, and would
         # replace it. Merge the two before that write reaches the store.
@@ -483,8 +493,9 @@ class StreamReceiver(Mechanism):
         return []
 
     def _give_up(self, table: _Table, reason: str, now: float) -> list[Effect]:
-        """Fetch the blocks of a table again, and the later ones of its streams. An empty ``reason``
-        means that nothing has failed, but one of the streams has ended meanwhile."""
+        """Give up a table. Its blocks will be fetched again, and so will all later blocks of the
+        same streams. An empty ``reason`` means that nothing has failed, but one of the streams has
+        ended meanwhile."""
         self._table = None
         streams = dict.fromkeys(piece.stream for piece in table.pieces)
         for stream in filter(self._is_running, streams):

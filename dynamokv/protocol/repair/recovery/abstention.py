@@ -1,9 +1,9 @@
 """Refuses requests for partitions *in doubt*: those in which this member may have lost writes that
 it has acknowledged.
 
-Quorums overlap in a member that is trusted to remember. So until this one has fetched the copies of
-the other owners, it coordinates nothing, counts in no quorum, and is no Paxos acceptor. Repair goes
-on meanwhile.
+Any two quorums share a member, which is trusted to remember the writes that it has acknowledged. So
+until a member in doubt has fetched the copies of the other owners, it coordinates nothing, counts
+in no quorum, and is no Paxos acceptor. Repair goes on meanwhile.
 """
 
 from __future__ import annotations
@@ -47,8 +47,9 @@ def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
     refusal = refuse(peer, message.id, m.RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value)
     if type(message) is m.Replicate and not state.health.memory_full:
         # Store the write, so as not to fall further behind, but with id 0, which asks for no
-        # acknowledgement. The coordinator would conclude from one that the put has replaced all
-        # versions that this member ever acknowledged, although some of them may be lost.
+        # acknowledgement. The coordinator would conclude from an acknowledgement that the put has
+        # replaced all versions that this member ever acknowledged, although some of them may be
+        # lost.
         return serve_replicate(state, peer, message._replace(id=0)) + refusal
     return refusal
 
@@ -56,7 +57,8 @@ def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
 def _relies_on_this_copy(ring: RingMap, peer: bytes, message: Any) -> bool:
     """Whether the sender would assume that this copy has every write that it has acknowledged."""
     kind = type(message)
-    # These read and write a replica. Their ``purpose`` says whether for a request or for repair.
+    # These read and write a replica. Their ``purpose`` says whether they serve a client's request
+    # or a repair.
     if kind is m.Fetch or kind is m.Replicate:
         # Repair goes on. Otherwise a ring whose members are all in doubt would never recover.
         return message.purpose is not m.REPAIR

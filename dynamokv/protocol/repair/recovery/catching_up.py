@@ -6,9 +6,9 @@ comparison. On its ticks, this module ends the doubt of the partitions that have
 all owners.
 
 A member whose store has lost unknown writes also needs *undamaged* copies from at least half of the
-owners, because only then does every majority include one. Otherwise an acknowledged write may be
-gone, and its key would read as older or missing. That doubt lasts until an operator accepts the
-loss, with the command ``abandon``.
+owners, because only then does every majority of the owners include one of these undamaged copies.
+Otherwise an acknowledged write may be gone, and its key would read as older or missing. That doubt
+lasts until an operator accepts the loss, with the command ``abandon``.
 """
 
 from __future__ import annotations
@@ -63,8 +63,9 @@ class CatchingUp(Mechanism):
         doubt.has_news = False
         own = _own_partitions(state)
         caught_up = [partition for partition in own if self._has_caught_up(partition)]
-        # Partitions that this member does not own come last. By then it has heard from the other
-        # owners of its own, and so has a topology that is as new as theirs.
+        # The doubt of partitions that this member does not own ends last, once all its own
+        # partitions have caught up. By then it has heard from the other owners of those, so its
+        # topology is as new as theirs, and it knows which partitions it really owns.
         state.health.on_caught_up([*doubt.partitions] if len(caught_up) == len(own) else caught_up)
         return self._report(now)
 
@@ -75,7 +76,8 @@ class CatchingUp(Mechanism):
             return False
         if _lacks_undamaged_copies(state, partition):
             return False
-        # An only owner has nobody who could restore its unreadable rows.
+        # Unreadable rows have to be repaired first, unless there is no other owner that could
+        # restore them.
         awaits_repair = partition in state.trees.unreadable and state.ring.other_owners(partition)
         return not (awaits_repair or self._is_resyncing(partition))
 
@@ -128,14 +130,16 @@ def _lacks_undamaged_copies(state: NodeState, partition: int) -> bool:
 
 
 def _is_unrecoverable(state: NodeState, partition: int) -> bool:
-    """Whether all copies of a partition are fetched, and they do not end its doubt."""
+    """Whether the copies of all other owners have been fetched, and too few of them were undamaged
+    to end the partition's doubt."""
     is_fetched = state.ring.holds(partition) and not _owners_to_compare(state, partition)
     return is_fetched and _lacks_undamaged_copies(state, partition)
 
 
 def doubt_status(state: NodeState) -> dict[str, Any] | None:
-    """The cause of the doubt, the numbers of its partitions and of those that only an operator can
-    settle, and the addresses of the members that it waits for; ``None`` without a doubt."""
+    """Describe this member's doubt for ``status()``; ``None`` if it is not in doubt. The result has
+    the cause, the number of partitions in doubt, the number of those that only an operator can
+    settle, and the addresses of the members that this one waits for."""
     own = _own_partitions(state)
     if not own:
         return None
@@ -150,7 +154,7 @@ def doubt_status(state: NodeState) -> dict[str, Any] | None:
 
 
 def why_in_doubt(state: NodeState) -> str:
-    """``doubt_status`` as a text for operators; empty without a doubt."""
+    """``doubt_status`` as a text for operators; empty if this member is not in doubt."""
     status = doubt_status(state)
     if status is None:
         return ""

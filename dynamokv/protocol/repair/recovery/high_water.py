@@ -1,9 +1,9 @@
 """Stores the high-water counters by which members detect a stale disk, such as a restored snapshot.
 
 A member keeps a rising counter for each peer, stores it, and then sends it. The peer remembers the
-highest value. If that is above what the member's store holds, the store has gone back in time.
-``stale_disk.py`` runs that exchange, and this module keeps its rows. Messages and stored formats
-call a counter a *mark*::
+highest value. If that value is above what the member's store holds, the store has gone back in
+time. ``stale_disk.py`` runs that exchange, and this module keeps its rows. Messages and stored
+formats call a counter a *mark*::
 
     marks row = version u8 = 1 | told u64 | heard u64          one for each other member
 """
@@ -35,7 +35,8 @@ class HighWaterCounters:
             since this member started.
         should_rise: the member has started or taken writes since ``told`` was raised. A snapshot
             that lacks those writes is noticed only if the counter rises after them.
-        was_unreadable: the row was damaged, so a low ``told`` is blamed on that, not on a restore.
+        was_unreadable: the stored row was damaged. If the peer then remembers more than ``told``,
+            the reported cause is damage, and not a restored snapshot.
     """
 
     told: int = 0
@@ -53,8 +54,9 @@ class HighWaterTable(dict[NodeId, HighWaterCounters]):
         self._reader = reader
 
     def __missing__(self, peer: NodeId) -> HighWaterCounters:
-        # The entry is cached before the read. That is safe, because no step that gets here can be
-        # repeated: its read waits for the disk, and raises no ``WouldBlock``.
+        # The entry is cached before the read. That would be wrong if the read could raise
+        # ``WouldBlock``, because the step would be repeated and find the empty entry. But in every
+        # step that gets here, the read waits for the disk instead.
         counters = self[peer] = HighWaterCounters()
         try:
             row = self._reader.newest(marks_row(peer)) or b""

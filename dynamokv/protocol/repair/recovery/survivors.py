@@ -2,12 +2,13 @@
 
 Normally a partition changes owners by a *move*, in which the next owners prove that they have every
 acknowledged write. Giving up owners proves nothing. For example, two regions have three owners
-each. All of the first and one of the second have acknowledged a write, and the first is given up.
-The two other survivors are a quorum without that write. So each survivor puts the partition *in
-doubt*: its copy counts in no quorum until it has fetched those of all other survivors.
+each. All three owners in the first region and one owner in the second have acknowledged a write.
+Then the first region is given up. The two other owners in the second region are a quorum without
+that write. So each survivor puts the partition *in doubt*: its copy counts in no quorum until it
+has fetched those of all other survivors.
 
-Only the old and the new topology decide this. So the rule is the same for ``dynamokv recover``, a
-dropped region and an automatic removal.
+Which partitions are put in doubt depends only on the old and the new topology. So the rule is the
+same for ``dynamokv recover``, a dropped region and an automatic removal.
 """
 
 from __future__ import annotations
@@ -45,8 +46,9 @@ def doubt_after_loss(
         # next owners, if this member has completed its copy in a move to them, and otherwise the
         # owners before the loss.
         proved = move.next_owners if move and partition in complete else before.owners[partition]
-        # This member is one of several owners, and they are not that group. This also happens if it
-        # has missed the end of a move: it cannot tell whether the former owners handed over.
+        # Doubt the partition if this member is one of several owners now, and these owners are not
+        # the ``proved`` group. That also happens if this member has missed the end of a move,
+        # because it cannot tell whether the former owners handed their data over.
         if owners > {ring.node_id} and owners != set(proved):
             doubted.append(partition)
     if doubted:

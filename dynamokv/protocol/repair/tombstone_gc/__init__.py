@@ -8,6 +8,6 @@ proved that they hold the same records.
 - ``replica/horizons.py`` holds the *horizon* of each partition: the time below which its owners
   have agreed on all writes. ``horizon_gossip`` spreads the horizons.
 - ``read_barrier`` delays the collection until earlier reads have ended.
-- ``resync`` brings a member up to date whose horizon is behind.
+- ``resync`` removes the deleted values that a member still holds after it has missed a round.
 - ``sweeper`` deletes the rows.
 """

@@ -7,9 +7,9 @@ tombstones below it. That fails if some write is always on its way: the roots ar
 So a busy round compares the few keys that are being written separately from all others:
 
 - Each owner *notes* which keys change, and remembers the root that it had when its notes began.
-- The *driver*, which leads the round, begins its notes a pause before the other owners do. A pause
-  after they have begun, it lists the keys that have changed on it. These *busy keys* include all
-  keys whose writes were on their way when the others began.
+- The *driver*, which leads the round, begins its notes first. After a pause, the other owners begin
+  theirs. After a second pause, the driver lists the keys that have changed in its own copy. These
+  *busy keys* include all keys whose writes were on their way when the others began.
 - The owners compare their remembered roots, in which each busy key counts only with its part below
   C. New writes are above C, so they do not change that part.
 
@@ -27,16 +27,17 @@ member has *settled* once it has promised to create no write below C.
     ADOPT and COLLECT, as in any round
 
 This is safe, because it proves for each key what a plain round proves for a whole partition:
-    - A busy key is compared behind the fence, by its part below C: the versions below C, which of
-      them are dead below C, and the context up to C. So all owners know the same writes below C,
-      also those that a later write has replaced, and agree on whether the row may be deleted.
+    - A busy key is compared after the fence is set, and only by its part below C: the versions
+      below C, which of them were deleted or had expired before C, and the context up to C. So all
+      owners know the same writes below C, also those that a later write has replaced, and agree on
+      whether the row may be deleted.
     - Any other key had the same record on all owners. Each owner had that record at some moment
       after it had settled. So the record covers each write below C that its coordinator has stored.
-      Behind its fence, each owner checks that the key has gained nothing since that the fence would
-      have refused.
-    - Nothing depends on the pauses, or on which keys are listed. If a write takes longer than a
-      pause, the roots differ, and a later round tries again. They also differ if a coordinator's
-      first write of a busy key since C is still on its way at ``CONFIRM``.
+      Once its fence is set, each owner checks that the key has not since gained a version that the
+      fence would have refused.
+    - Safety does not depend on the pauses, or on which keys are listed. If a write takes longer
+      than a pause, the roots differ, and a later round tries again. They also differ if a
+      coordinator's first write of a busy key since C is still on its way at ``CONFIRM``.
 
 """
 
@@ -56,12 +57,13 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages.rounds import BusyRound, Round, RoundStep
 
 PAUSE_SECONDS: Final = 0.25
-"""Time for a write to reach all owners, also under load. The keys of two pauses are listed."""
+"""The length of a pause: enough for a write to reach all owners, even under load. The busy keys are
+those that change during two such pauses."""
 
 BUSY_BYTES_MAX: Final = 256 * 1024
 KEY_COST_BYTES: Final = 64
-"""Size of a round's busy keys, and what each counts in addition to its length: some 3,000 keys,
-which an owner looks at in one step."""
+"""The busy keys of a round take at most ``BUSY_BYTES_MAX``, where each key counts as its length
+plus ``KEY_COST_BYTES``. That allows some 3,000 keys, which an owner can look at in one step."""
 
 
 class BusyRoundDriver(RoundDriver):
@@ -117,8 +119,9 @@ class BusyRoundDriver(RoundDriver):
                 self._busy_keys += keys
             else:
                 self.left.remove(partition)
-        # ``super()._settled`` begins ``CONFIRM``. Its fences are set before the owners are known to
-        # be equal, and refuse repairs too. So all pauses come before it.
+        # ``super()._settled`` begins ``CONFIRM``. That step sets fences before the owners are known
+        # to be equal, and a fence refuses repairs too. So all pauses come before ``CONFIRM``, to
+        # keep the fences up only briefly.
         return self._pause(super()._settled) if self.left else self.give_up()
 
     def _present_roots(self) -> dict[int, bytes]:

@@ -7,22 +7,25 @@ A *statement*, the message ``Horizons``, has the sender's Merkle roots and these
     - Its *write watermark*: it has promised to create no write below this time.
     - The *horizon* of each partition: the owners have agreed on all writes below it. So an unknown
       version below it must have been deleted, and is refused.
-    - The *collected* time of each: all owners have such a horizon, so older tombstones may go.
+    - The *collected* time of each partition: all owners have such a horizon, so older tombstones
+      may go.
 
 A member whose horizon is behind adopts the peer's if both hold the same records. Otherwise it may
 hold deleted values, which ``Resync`` removes first.
 
 The tombstone collector sends a statement over each new connection, and now and then to a random
-member. Its lists are parallel, with one entry for each partition. A statement only describes its
-sender at the time of sending. So it stays true even if the sender has lost data since.
+member. The lists in a statement are parallel, with one entry for each partition. A statement only
+describes its sender at the time of sending. So it stays true even if the sender has lost data
+since.
 
 ``on_horizons`` first takes over the peer's watermark. Then it compares the horizons by partition:
-    - The own one is lower, and the roots are equal: set a *fence*, which refuses unknown writes
-      below the peer's horizon. Once the queued writes are applied, ``on_write_barrier`` compares
-      again, and adopts the horizon or lifts the fence.
-    - The own one is lower, and the roots differ: resynchronize. A later statement tries again.
-    - They are equal: take over the peer's collected time.
-    - The own one is higher: answer with a statement.
+    - This member's horizon is lower, and the roots are equal: set a *fence*, which refuses unknown
+      writes below the peer's horizon. Once the queued writes are applied, ``on_write_barrier``
+      compares again, and adopts the horizon or lifts the fence.
+    - This member's horizon is lower, and the roots differ: resynchronize. A later statement tries
+      again.
+    - The horizons are equal: take over the peer's collected time.
+    - This member's horizon is higher: answer with a statement.
 """
 
 from __future__ import annotations
@@ -46,7 +49,8 @@ class HorizonGossip:
 
     def greet(self, peer: NodeId) -> list[Effect]:
         """The first statement over a new connection. It is sent even if this member has no
-        watermark, because a peer that copies a partition from it waits to hear that."""
+        watermark, because a peer that copies a partition from it waits for a statement before it
+        counts its copy as done."""
         return self.show(peer) or [Send(peer, self._statement([]))]
 
     def show(self, peer: NodeId) -> list[Effect]:
@@ -84,8 +88,8 @@ class HorizonGossip:
             return []
         if state.health.holds_off_writes:
             return []  # Statements are repeated, and each would queue a write for a stalled disk.
-        # In a move to this member, only the copies of owners in ``heard`` count. So it has their
-        # watermark before it becomes an owner.
+        # In a move to this member, only the copies of owners in ``heard`` count. That ensures that
+        # this member has adopted their watermarks before it becomes an owner.
         horizons.heard.add(peer)
         rows = self._adopt_watermark(message.watermark, max(message.horizons, default=0))
         effects: list[Effect] = []
@@ -96,7 +100,7 @@ class HorizonGossip:
             # when all queued writes are applied.
             then = WriteBarrier(peer, _part(message, same), horizons.fences_set) if same else None
             effects.append(Write(state.reader.stage(rows), then, synced=bool(rows)))
-        ours = horizons.adopted  # the own horizons, by partition
+        ours = horizons.adopted  # this member's horizons, by partition
         theirs = list(zip(message.partitions, message.horizons, strict=True))
         # Where the horizons are equal, take over the peer's collected time. ``agrees`` checks that
         # both members' topologies name the same owners.
@@ -112,8 +116,8 @@ class HorizonGossip:
         return effects + ([Send(peer, self._statement(ahead))] if ahead else [])
 
     def _adopt_watermark(self, watermark: int, agreed: int) -> list[Row]:
-        """Adopt a peer's write watermark, or at least the horizon that all have ``agreed`` upon.
-        Returns the rows to write."""
+        """Adopt a peer's write watermark. If that is too far ahead of the clock, adopt only
+        ``agreed``, the peer's highest horizon. Returns the rows to write."""
         state = self.state
         if watermark <= state.horizons.watermark:
             return []
@@ -148,8 +152,8 @@ class HorizonGossip:
             if not ring.agrees(partition, message.epoch) or ring.is_moving(partition):
                 continue
             if self.state.trees.root(partition) == root:
-                # A *fence* refuses unknown writes below the horizon for a while. One may be queued
-                # for the disk already, so ``on_write_barrier`` compares the roots again.
+                # A *fence* refuses unknown writes below the horizon for a while. Such a write may
+                # be queued for the disk already, so ``on_write_barrier`` compares the roots again.
                 horizons.fence(partition, horizon, peer)
                 same.append(at)
             else:

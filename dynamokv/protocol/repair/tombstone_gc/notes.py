@@ -48,8 +48,8 @@ class ChangeNotes:
     def roots_below(
         self, time: int, partitions: Iterable[int], busy: Iterable[bytes]
     ) -> dict[int, bytes]:
-        """End the notes of these partitions. Returns the root below this time of each that has
-        one, given the busy keys."""
+        """End the notes of these partitions. Returns the root below this time of each partition for
+        which it can be computed, given the busy keys."""
         keys = defaultdict[int, set[bytes]](set)
         for key in busy:
             keys[partition_of(key)].add(key)
@@ -76,11 +76,12 @@ class ChangeNotes:
             return None
         # Give up if a record would have to be fetched from the disk.
         if not self._state.reader.working_set.has([*noted, *sorted(busy)], heads=True):
-            return None  # They have just been written, so this is rare.
+            return None  # rare, because these records have just been written
         # ``noted`` has each changed key with the head that its record had when the notes began.
         for key, earlier in noted.items():
             # The root has the earlier record of a key that is not busy. So it proves nothing if
-            # that key has since gained a version below C, or an expired one has been extended.
+            # that key has since gained a version below C, or if the expiry of an expired version
+            # has been extended.
             if key not in busy and gains_below(earlier, visible(key), time):
                 return None
         # For each busy key: the digest to take out of the first root, and the one to put in.

@@ -3,11 +3,11 @@ earlier have ended, like the grace period of read-copy-update (RCU).
 
 A read merges answers of different moments. Without the barrier, one answer could show a value whose
 deletion had not reached its owner yet. Another could come from after the tombstone was dropped.
-Merged, they return the deleted value.
+Merged, the two answers would give the deleted value.
 
-One member leads a collection, and asks all members to agree before any tombstone is dropped. Each
-member's tombstone collector passes its answer (``Agreed``) to the step ``ADOPT``, the last before
-the deletion (``round.py``), through this barrier: it calls ``hold``, and then ``release`` on its
+One member leads a collection, and asks all members to agree before any tombstone is dropped. The
+last step before the deletion is ``ADOPT`` (``round.py``). Each member's tombstone collector delays
+its answer to that step (``Agreed``) in this barrier: it calls ``hold``, and then ``release`` on its
 ticks. Tombstones are dropped only in the partitions that every member's answer lists. Safety
 depends on no clock: a read may take any time, and a member that is paused does not answer.
 """
@@ -33,8 +33,8 @@ class PendingReads(Protocol):
 
 
 class _HeldAnswer(NamedTuple):
-    """An answer to ``peer`` that waits for the reads with ids below ``before``, at most ``until``
-    that monotonic time."""
+    """An answer to ``peer`` that waits for the reads with ids below ``before``. It waits no longer
+    than until the monotonic time ``until``."""
 
     peer: bytes
     answer: Agreed

@@ -2,15 +2,16 @@
 
 A partition's *horizon* is the time below which its owners have agreed on all writes, and may have
 dropped the tombstones. A member's horizon is behind if it was down, was restored from a backup, or
-has lost it. It may then hold deleted values, which an ordinary merge would bring back to life. So
-it checks its rows against a peer with a newer horizon, one page of one partition at a time::
+has lost the stored horizon. The member may then hold deleted values, which an ordinary merge would
+bring back to life. So it checks its rows against a peer with a newer horizon, one page of one
+partition at a time::
 
     Fetch   ->   the peer's records of the keys that have versions below its horizon here
     HOLD    ->   does the peer still have that horizon? If so, ``Agreed`` lists the partition
     delete the versions below the horizon that the peer does not know; merge the others as usual
 
 ``HOLD`` is only a question, and changes nothing at the peer. A resync only deletes and updates
-local rows. Anti-entropy and hints bring the missing ones. When both members have the same records,
+local rows. Anti-entropy and hints bring the missing rows. When both members have the same records,
 the horizon is adopted (``horizon_gossip``). Metrics call a resync a *rebuild*, and its limits are
 named ``CATCH_UP_...``.
 """
@@ -54,7 +55,7 @@ class Resync(BackgroundTask):
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
         self._calls = RpcCaller(state.calls, self._on_outcome, require=self._require)
-        # The queue: by partition, the peer to ask and its horizon.
+        # The queue: by partition, the peer to ask, and that peer's horizon.
         self._waiting: dict[int, tuple[bytes, int]] = {}
         # The partition in progress, with its peer and that peer's horizon.
         self._partition = 0
@@ -74,7 +75,8 @@ class Resync(BackgroundTask):
     def begin(self, peer: bytes, partition: int, horizon: int) -> None:
         """Queue a partition for which this peer has a newer horizon and other records; start if
         idle."""
-        # One that is in progress is queued behind the others, so that it does not starve them.
+        # If the partition is in progress already, it is queued behind the others, so that they get
+        # their turn.
         self._waiting[partition] = peer, horizon
         if not self.is_busy:
             self._next()
@@ -150,8 +152,8 @@ class Resync(BackgroundTask):
         }
 
     def _require(self, _: Rpc[int], message: RpcResult) -> None:
-        """Before ``_on_outcome``: read the rows that it will update. If they have to be fetched
-        from the disk, this raises ``WouldBlock``, and the answer comes again."""
+        """Before ``_on_outcome``: read the rows that ``_on_outcome`` will update. If they have to
+        be fetched from the disk, this raises ``WouldBlock``, and the answer comes again."""
         if type(message) is Agreed:
             self.state.reader.working_set.require(self._keys)
 
@@ -166,8 +168,9 @@ class Resync(BackgroundTask):
                 if len(found) < len(self._keys):
                     # The answer had no room for all records. The next page begins with the rest.
                     self._cursor = self._keys[len(found)]
-                # A peer that has lost data meanwhile has dropped its horizon. Then a version that
-                # it lacks need not have been deleted.
+                # Ask whether the peer still has its horizon. A peer that has lost data meanwhile
+                # has dropped the horizon, and a version that it lacks may then be lost rather than
+                # deleted.
                 return self._ask(
                     Round(
                         id=self.state.new_id(),
@@ -182,7 +185,8 @@ class Resync(BackgroundTask):
                 self.wake()
                 return self._rebuild()
             case _:
-                # Any failure ends it. The next gossip of a newer horizon begins it again.
+                # Any failure ends the resync of this partition. It begins again when a peer next
+                # reports a newer horizon.
                 return self._end()
         return []
 
@@ -206,7 +210,7 @@ class Resync(BackgroundTask):
         ``ReplicaStore.merge`` raises."""
         state = self.state
         # ``merge`` stores nothing. It returns the merged record, or ``None`` for no change.
-        # ``read_for_write`` returns the local one, or ``None`` if that is missing or damaged.
+        # ``read_for_write`` returns the local record, or ``None`` if it is missing or damaged.
         joined = state.store.merge(key, theirs) if theirs else None
         held = state.store.read_for_write(key)
         if held is None:

@@ -5,13 +5,13 @@ If a tombstone is dropped while one owner still has the deleted value, repair br
 Equal copies at one moment are not enough, because an old write may still be on its way, or wait in
 a hint. A round rules out both.
 
-This is the side of the *driver*, the member that leads the round. ``TombstoneCollector`` starts it,
-passes it the answers, and performs the steps on each member, the driver included.
+This is the side of the *driver*, the member that leads the round. ``TombstoneCollector`` starts the
+round, passes the answers to the driver, and performs the steps on each member, the driver included.
 
 A member answers the first three steps with ``Agreed``, which lists the partitions for which the
-round may go on. It has *settled* once it has answered ``SETTLE``. A *root* is that of a partition's
-Merkle tree. An owner's *fence* refuses unknown writes below C during the round, and its *horizon*
-does so permanently.
+round may go on. A member has *settled* once it has answered ``SETTLE``. A *root* is the root hash
+of a partition's Merkle tree. An owner's *fence* refuses unknown writes below C during the round,
+and its *horizon* does so permanently.
 
 ::
 
@@ -27,16 +27,18 @@ Why it is safe:
       own store has applied or refused that write.
     - All owners that confirm hold the same records, each at a moment after every member settled. So
       each owner knows all writes below C that any owner knows.
-    - From its fence on, an owner refuses unknown writes below C. If such a write arrives later, no
-      owner has stored it, so no client was told that it succeeded.
-    - No row is deleted before every owner refuses older writes. Otherwise they would bring it back.
-    - No row is deleted before all reads have ended that began before every owner confirmed. So no
-      read merges a deleted value with an answer from after its tombstone was dropped. Every member
-      coordinates reads, so every member is asked (``read_barrier``).
+    - Once it has set its fence, an owner refuses unknown writes below C. If such a write arrives
+      later, no owner has stored it, so no client was told that it succeeded.
+    - No row is deleted before every owner refuses older writes. Otherwise such a write could bring
+      the row back.
+    - A read may have begun before every owner confirmed. No row is deleted until all such reads
+      have ended. So no read merges a deleted value with an answer from after its tombstone was
+      dropped. Every member coordinates reads, so every member is asked (``read_barrier``).
 
-Any missing condition removes partitions from the round, or ends it: a missing answer or member, a
-different root, an undelivered hint, a clock too far behind C. A later round tries again. Owners of
-a partition that is written all the time are never equal, and need a ``busy_round``.
+Partitions are removed from the round, or the whole round ends, if a member is down or does not
+answer, if roots differ, if a hint is undelivered, or if a member's clock is too far behind C. A
+later round tries again. Owners of a partition that is written all the time are never equal, and
+need a ``busy_round``.
 
 Sources: Scylla's repair-based tombstone collection, and its bugs: issues 23712 (hints), 24415
 (failures that counted as success), 24332 (collected tombstones came back by read repair).
@@ -130,7 +132,8 @@ class RoundDriver:
         return self._drop(set(self.left))
 
     def _record_roots(self) -> set[int]:
-        """Record the present roots. Returns the partitions that have none."""
+        """Record the present roots. Returns the partitions that have no root, because their Merkle
+        trees are not known."""
         self._roots = self._present_roots()
         return self.left - self._roots.keys()
 
@@ -141,8 +144,8 @@ class RoundDriver:
     def _drop(self, partitions: set[int]) -> list[Effect]:
         """Remove partitions from the round, and let their owners remove the fences."""
         dropped = partitions & self.left
-        # A fence would refuse the very repair that makes the owners equal. So it is set only where
-        # they are equal already, and removed on any failure.
+        # A fence would refuse the very repair that makes the owners equal. So a fence is set only
+        # where the owners were already found equal, and is removed on any failure.
         fenced = self.step in (RoundStep.CONFIRM, RoundStep.ADOPT)
         effects: list[Effect] = []
         fenced_owners = self._owners(dropped) if fenced else []
@@ -156,11 +159,12 @@ class RoundDriver:
         return effects
 
     def _finish_step(self, last: bytes) -> list[Effect]:
-        """All who were asked have agreed, ``last`` as the last one. Begin the next step."""
+        """All members that were asked have agreed, and ``last`` is the one that answered last.
+        Begin the next step."""
         match self.step:
             case RoundStep.SETTLE if last != self.state.node_id:
-                # The driver settles last. If its own clock is wrong, the others refuse C, and it
-                # is not left with a promise about a time in the future.
+                # The driver settles last. If its own clock is wrong, the others refuse C, and the
+                # driver is not left with a promise about a time in the future.
                 return self._settle()
             case RoundStep.SETTLE:
                 return self._settled()
@@ -210,7 +214,8 @@ class RoundDriver:
     def _round(
         self, id: int, step: RoundStep, target: NodeId, partitions: set[int]
     ) -> Round | BusyRound:
-        """The message of a step for one member. Steps for owners name only its own partitions."""
+        """The message of a step for one member. Steps for owners name only the partitions that this
+        member, ``target``, owns."""
         asked = sorted(partitions)
         if step not in (RoundStep.SETTLE, RoundStep.ADOPT):
             asked = [p for p in asked if target in self.state.ring.owners[p]]
@@ -222,7 +227,8 @@ class RoundDriver:
 
 
 def agreed(state: NodeState, peer: bytes, message: Agreed) -> Send | WriteBarrier:
-    """The answer to the driver ``peer``, which the collector attaches to a disk write, to be
-    released when that is durable. A member cannot send to itself, so the driver gets its own answer
-    as a ``WriteBarrier``, the local event that reports the end of a write."""
+    """Wrap an answer to the driver ``peer``. The collector attaches the result to a disk write, so
+    that the answer goes out when that write is durable. A member cannot send to itself, so the
+    driver gets its own answer as a ``WriteBarrier``, the local event that reports the end of a
+    write."""
     return WriteBarrier(peer, message) if peer == state.node_id else Send(peer, message)

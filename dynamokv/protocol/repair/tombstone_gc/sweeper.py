@@ -4,10 +4,11 @@ A row is *dead* if all its versions were deleted or had expired before the parti
 here, the time up to which all owners have agreed to drop such rows. The tombstone collector calls
 ``begin`` when that time has risen, and ``tick`` on its ticks.
 
-Scanning a whole partition for a few dead rows would be wasteful. So its *expiry index* says where
-rows will die. It *lists* some by key, and knows others only by a *span*, a range of keys. A sweep
-first scans the spans that may have dead rows, and then reads the listed rows one by one. A row is
-read and deleted in the same step, so no write can come in between and be lost.
+Scanning a whole partition for a few dead rows would be wasteful. So each partition has an *expiry
+index*, which says where rows will become dead. The index *lists* some rows by their keys, and knows
+the others only by a *span*, a range of keys. A sweep first scans the spans that may have dead rows,
+and then reads the listed rows one by one. A row is read and deleted in the same step, so no write
+can come in between and be lost.
 """
 
 from __future__ import annotations
@@ -27,9 +28,10 @@ from dynamokv.records.keys import partition_of
 class TombstoneSweeper(BackgroundTask):
     """The sweeps of one node: a background task, which reads one page of rows in a step.
 
-    The base class calls ``step`` again and again from ``wake`` until ``sleep``, which returns no
-    effects. Its ``scan`` and ``look_up`` return a page. They return ``None`` while the rows are
-    fetched from the disk, and after they have called ``on_damage`` for rows that cannot be read.
+    The base class calls ``step`` again and again after ``wake``, until ``sleep`` is called.
+    ``sleep`` returns an empty list of effects. The base class's ``scan`` and ``look_up`` return a
+    page. They return ``None`` while the rows are fetched from the disk, and after they have called
+    ``on_damage`` for rows that cannot be read.
     """
 
     name = "sweeping"
@@ -45,9 +47,10 @@ class TombstoneSweeper(BackgroundTask):
         return index is not None and index.has_dead(horizon)
 
     def wants(self, partition: int, horizon: int) -> bool:
-        """Whether the owners should agree to raise the horizon to this time. A scan that would find
-        few dead rows postpones that agreement, and not the sweep: owners that kept different dead
-        rows would have different Merkle trees."""
+        """Whether the owners should agree to raise the horizon to this time. If a scan would find
+        only a few dead rows, it is that agreement which is postponed. The sweep itself must not be
+        postponed, because owners that kept different dead rows would have different Merkle
+        trees."""
         state = self.state
         index = state.trees.expiry_index(partition)
         lacks_room = state.peers.full or state.health.memory_full
@@ -75,7 +78,8 @@ class TombstoneSweeper(BackgroundTask):
             self.sleep()
 
     def step(self, now: float) -> list[Effect]:
-        # Background tasks take turns at a limited rate. A refusal also schedules the next step.
+        # Background tasks take turns at a limited rate. If it is not this task's turn, ``has_turn``
+        # schedules the next step.
         if not self.has_turn(now):
             return []
         effects = list[Effect]()
@@ -95,7 +99,7 @@ class TombstoneSweeper(BackgroundTask):
         span again, due at once, so that a later sweep retries."""
         partition = partition_of(refused.first)
         if (index := self.state.trees.expiry_index(partition)) is not None:
-            # ``cover`` adds a span. The 0 is the horizon from which it may have dead rows: any.
+            # ``cover`` adds a span. ``at=0`` says that the span may have dead rows at any horizon.
             index.cover(KeySpan(at=0, first=refused.first, end=refused.end))
         # Otherwise this sweep would scan the new span at once, again and again.
         self.cancel(frozenset([partition]))
@@ -108,7 +112,8 @@ class TombstoneSweeper(BackgroundTask):
         """Read up to ``count`` rows, and delete the dead ones. Returns the cost, in rows."""
         index = self.state.trees.expiry_index(partition)
         horizon = self._horizon(partition)
-        # The index is built with the Merkle tree. The partition is swept when it has one again.
+        # The index is built with the Merkle tree. The partition is swept once its tree has been
+        # built again.
         if index is None:
             del self._sweeps[partition]
             return 0
@@ -152,11 +157,14 @@ class TombstoneSweeper(BackgroundTask):
         return dead
 
     def _is_dead(self, index: ExpiryIndex, key: bytes, record: bytes, horizon: int) -> bool:
-        """Whether a listed row is dead. If it was listed too early, the index is corrected."""
+        """Whether a listed row is dead. If it is not, the index had too early a time for it, and is
+        corrected."""
         at = collectable_at(record) if record else None
         if at is not None and at <= horizon:
             return True
-        # A staged write corrects the index when it is applied, and must not if it is refused.
+        # If a write of the key is on its way to the disk, leave the index alone. That write updates
+        # the index when it is applied, and if the disk refuses it, the present entry is still
+        # needed.
         if key not in self.state.reader.staged:
             index.remove(key)
             if at is not None:
