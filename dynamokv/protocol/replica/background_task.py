@@ -2,13 +2,13 @@
 
 These tasks run on the event loop that serves requests, so none may walk a whole partition at once.
 A task, such as the tombstone sweeper, supplies ``step``, which does a few milliseconds of work. The
-base class calls it from ``tick``, and owns the timer, the backoff of each partition, and the
-status. It also handles damaged rows, and *cold* ones, which have to be fetched from the disk first.
+base class calls ``step`` from ``tick``, and owns the timer, the backoff of each partition, and the
+status. It also handles damaged rows, and *cold* rows, which have to be fetched from the disk first.
 
-Writes come between two steps, so a task must not act on a row that an earlier step has read. A step
-is therefore a plain function, whose variables end with it, and the pages that it has read are
-emptied when it returns. Between steps, a task may keep keys, whose rows it reads again, and the
-digests (hashes) of records, by which it can tell that a row is unchanged.
+Writes may change rows between two steps, so a task must not act on a row that an earlier step has
+read. A step is therefore a plain function, whose variables end with it, and the pages that it has
+read are emptied when it returns. Between steps, a task may keep keys, whose rows it reads again,
+and the digests (hashes) of records, by which it can tell that a row is unchanged.
 
 Two limits protect client requests. The *background rate* is a token bucket at which the tasks take
 turns. The *read budget* cuts each read to one *page* of rows.
@@ -34,7 +34,7 @@ Rows: TypeAlias = Iterable[tuple[bytes, bytes]]
 
 
 class BorrowedPage:
-    """A page of the read budget, which has its ``rows`` only during the step that read it.
+    """A page of rows that a task has read. Its ``rows`` exist only during the step that read them.
 
     Attributes:
         rows: pairs of key and record.
@@ -61,7 +61,7 @@ class BackgroundTask(Mechanism, ABC):
     """One task of one member.
 
     Attributes:
-        name: in the status, and for the background rate.
+        name: names the task in the status, and when it takes turns under the background rate.
         step_seconds: the pause after a step, unless the step sets ``due`` itself.
         retry_seconds: the first and the longest pause of the backoff.
         failed: the partitions whose last attempt has failed.
@@ -96,7 +96,8 @@ class BackgroundTask(Mechanism, ABC):
         self.due = min(self.due, self.state.clock.monotonic())
 
     def sleep(self, until: float = inf) -> list[Effect]:
-        """Take no step until then, or until ``wake``. A step can return the result."""
+        """Take no step until then, or until ``wake``. Returns an empty list of effects, so that a
+        step can end with ``return self.sleep()``."""
         self.due = until
         return []
 
@@ -108,14 +109,16 @@ class BackgroundTask(Mechanism, ABC):
             return self.step(now) + self._reports
         finally:
             for page in self._pages:
-                # A task that has kept the list finds it empty. One that has kept the page fails.
+                # Make sure that no later step acts on these rows. A task that has kept the list of
+                # rows finds it empty, and a task that has kept the page gets an ``AttributeError``.
                 page.rows.clear()
                 del page.rows
             self._pages = []
             self._reports = []
 
     def has_turn(self, now: float) -> bool:
-        """Whether the background rate allows a read. If not, the next step waits for it."""
+        """Whether the background rate allows a read. If not, the next step is put off until it
+        may."""
         rate = self.state.load.background_rate
         if not (is_allowed := rate.turn(now, self.name)):
             self._status["throttled"] += 1
@@ -125,7 +128,8 @@ class BackgroundTask(Mechanism, ABC):
     def scan(
         self, partition: int, rows: Callable[[], Rows], count: int, size_bytes: int = STEP_BYTES
     ) -> BorrowedPage | None:
-        """The first page of ``rows()``; ``None`` while it is fetched, or after ``on_damage``."""
+        """The first page of ``rows()``; ``None`` if the rows are still being fetched from the disk,
+        or if they cannot be read, in which case ``on_damage`` has been called."""
         page = self.state.read_budget.page
         return self._borrow(partition, lambda: page(self.name, rows(), count, size_bytes))
 

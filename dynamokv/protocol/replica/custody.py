@@ -5,8 +5,9 @@ has moved away while the member was cut off. So it deletes a row or a hint only 
 of the key is known to have that write, or one that replaced it. Until then the member *owes* the
 write, and:
 
-    - no tombstone of the partition is collected, or the owners would take the write for deleted;
-    - the member does not finish a leave;
+    - no tombstone of the partition is collected, or the owners would refuse the write as one that
+      was deleted;
+    - the member cannot finish leaving the ring;
     - if it loses its place in the ring, its store is kept for the command ``rescue``.
 
 There are two kinds of proof that an owner has a write:
@@ -26,13 +27,14 @@ the partition has moved since. So a former owner keeps the rows while a snapshot
 waits until the old rows are deleted.
 
 ``hinted_handoff/delivery.py`` sends the hints, and ``range_transfer/handoff.py`` the rows. No proof
-is stored, so a restart before the deletion sends the whole partition. The partition's tombstones
-must therefore stay until these rows are deleted. Otherwise the rows could bring deleted values back
-to a new owner. That owner could not refuse them, because it has no *horizon* yet: the time below
-which it treats unknown versions as deleted.
+is stored, so a member that restarts before it has deleted the rows sends the whole partition again.
+The partition's tombstones must therefore stay until these rows are deleted. Otherwise the rows
+could bring deleted values back to a new owner. That owner could not refuse them, because it has no
+*horizon* yet: the time below which it treats unknown versions as deleted.
 
-A partition that moves away gets its ``MoveProof`` in the joint phase, or else when it has gone.
-From then on it is owed, until ``on_receipt`` reports the last page of ``unproved_rows``. It is then
+A partition that moves away gets its ``MoveProof`` when this member sees the joint phase. If the
+member misses that phase, the partition gets it once it has moved away. After the move, the
+partition is owed, until ``on_receipt`` reports the last page of ``unproved_rows``. It is then
 *released*, until ``on_deleted`` says that its rows are gone.
 """
 
@@ -53,8 +55,8 @@ from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 
 NOTED_KEYS_MAX: Final = 100_000
-"""Keys that are noted for all partitions together, in about 15 MB. A partition whose write exceeds
-that is sent whole."""
+"""The most written keys that are noted, for all partitions together. They take about 15 MB. If a
+write would exceed this number, its partition stops noting keys, and is later sent whole."""
 
 
 def is_receipt(answer: RpcResult, *, of_owner: bool) -> bool:
@@ -66,7 +68,7 @@ def is_receipt(answer: RpcResult, *, of_owner: bool) -> bool:
     """
     if type(answer) is m.Refused:
         return of_owner and answer.reason == m.RefusedReason.OUTDATED
-    # Both say that the records are durable.
+    # Both kinds of answer say that the records are durable.
     return type(answer) in (m.Replicated, m.Siblings)
 
 
@@ -91,8 +93,10 @@ class Custody:
     """The data of one member that the present owners may lack.
 
     Attributes:
-        proofs: for the partitions that move away or have moved, until the owners have their rows.
-        pinned: the partitions whose rows open snapshots need. The runtime sets it.
+        proofs: a ``MoveProof`` for each partition that moves away or has moved away, until its
+            owners have its rows.
+        pinned: the partitions whose rows are needed by the open snapshot of a backup. The runtime
+            sets it.
     """
 
     def __init__(self, reader: Reader, ring: RingMap, hints: HintStore) -> None:
@@ -205,11 +209,13 @@ class Custody:
             has_rows = _may_have_rows(self._reader, b"", row_keys.END_OF_DATA)
             self.proofs = {p: MoveProof() for p in sorted(changed - replicated) if has_rows}
             return
-        # The partitions that have moved away. One whose joint phase was seen keeps its proof.
+        # The partitions that have moved away. If this member saw the joint phase of a move, it
+        # keeps the proof that it began then.
         for partition in sorted((changed & before) - replicated):
             self.proofs.setdefault(partition, MoveProof())
-        # This member has a copy of these, and owes nothing. If a joint move is taking one away,
-        # note the keys that are written from now on.
+        # This member still has a current copy of the following partitions, and so owes nothing of
+        # them. If a move in its joint phase is taking one of them away, note the keys that are
+        # written from now on.
         for partition in sorted(filter(ring.holds, replicated)):
             self._forget(partition)
             # ``requested`` is a ``JointOwners`` while the partition's move is joint.
@@ -219,7 +225,8 @@ class Custody:
                 self.proofs[partition] = MoveProof(version, written=set())
 
     def on_copied(self, successor: NodeId, partition: int, version: int) -> None:
-        """A new owner has durably stored all that this member had at some time in that version."""
+        """A new owner has durably stored all that this member had at some time while the partition
+        had this ``version`` in the topology."""
         proof = self.proofs.get(partition)
         if proof is not None and proof.version == version:
             proof.successors.add(successor)

@@ -2,10 +2,10 @@
 
 The storage engine *quarantines* a key range whose file is corrupt: reads of it fail. Anti-entropy
 then fetches the copies of all other owners. This module records the lost ranges, and which owners
-have sent their copies since. When all have, those ranges are released from quarantine, and may be
-read again. Only the recorded ones are released, because the store may lose more in the meantime. A
-key that is written in a quarantined range is readable again, so the store then reports that range
-in pieces.
+have sent their copies since. When all other owners have sent theirs, the lost ranges are released
+from quarantine, and may be read again. Only the recorded ranges are released, because the store may
+lose more in the meantime. A key that is written in a quarantined range is readable again, so the
+store then reports that range in pieces.
 
 A range that all other owners may have lost too is not released: its keys would read as missing.
 An owner whose log was damaged, for example, may have lost any key. Such a range stays in quarantine

@@ -46,8 +46,8 @@ class DotSource:
     def next_ceiling(self) -> int:
         """Return a new *ceiling*: an upper bound of the hybrid clock, which is stored so that the
         clock can resume there after a restart. The ceiling is a fixed step ahead of the wall clock.
-        If it were that far ahead of the hybrid clock, each quick restart would push that clock a
-        further step ahead."""
+        It is not computed from the hybrid clock, because each quick restart would then push the
+        hybrid clock a further step into the future."""
         ahead = time_at(self.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
         return max(ahead, self.hybrid.last, self.hybrid.ceiling)
 
@@ -55,11 +55,13 @@ class DotSource:
         """Return a Paxos ballot counter above all that were used so far. An acceptor that may have
         lost its promises refuses all ballots up to it, which covers whatever it had promised.
 
-        Each such bound is a hybrid time, a fixed lead ahead of the clock, and all members use the
-        same lead. So a later bound exceeds the earlier ones of this member, and those of other
-        members as far as their wall clocks agree with this one.
+        The result is a time of the hybrid clock that lies a fixed interval, the *lead*, in the
+        future. All members use the same lead. So each result exceeds this member's earlier results.
+        It also exceeds those of other members, as far as their wall clocks agree with this
+        member's.
         """
-        # The ceiling already has one step of that lead. ``time_at`` converts ms to hybrid time.
+        # The ceiling is already ``CLOCK_CEILING_STEP_MS`` ahead, so add only the rest of the lead.
+        # ``time_at`` converts ms to hybrid time.
         return self.next_ceiling() + time_at(limits.BALLOT_LEAD_MS - limits.CLOCK_CEILING_STEP_MS)
 
     def take_new_actor(self, *, warns: bool = True) -> None:
@@ -68,8 +70,8 @@ class DotSource:
         it.
 
         ``warns``: the log tells the operator of a lost write. Pass False if the loss is reported
-        elsewhere, or if there is none, as when the member gets back a partition whose rows it had
-        deleted on purpose.
+        elsewhere, or if no write was lost, as when the member gets back a partition whose rows it
+        had deleted on purpose.
         """
         self.actor = new_actor(self._rng)
         self.has_new_actor = True

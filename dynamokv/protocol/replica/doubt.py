@@ -6,9 +6,10 @@ Suppose that A and B acknowledge a write, and A then restarts from an old copy o
 of A and C would miss the write. So A's copy counts in no quorum until A has fetched the copies of
 all other owners.
 
-Anti-entropy fetches them, and reports each finished comparison to ``on_equal``. ``CatchingUp``
-(in ``repair/recovery/``) watches that progress, and ends the doubt. After ``DAMAGE``, enough of
-those copies must be undamaged, or an operator must accept the loss.
+Anti-entropy fetches these copies, and reports each finished comparison to ``on_equal``.
+``CatchingUp`` (in ``repair/recovery/``) watches that progress, and ends the doubt. If the cause of
+the doubt is ``DAMAGE``, enough of those copies must be undamaged, or an operator must accept the
+loss.
 
 The list of partitions is stored in one row. The progress is not, so it begins again at a restart::
 
@@ -31,15 +32,16 @@ DOUBT_VERSION: Final = 1
 
 
 class DoubtCause(IntEnum):
-    """Why a member is in doubt. Append only."""
+    """Why a member is in doubt. The numbers are stored on disk, so new causes may only be
+    appended."""
 
     DAMAGE = 1
     """The store has lost writes of unknown keys, as with a damaged log."""
     OLDER_COPY = 2
     LOST_OWNERS = 3
     GIVEN_UP = 4
-    """What was damaged is given up: writes have replaced those records, or an operator has accepted
-    the loss."""
+    """The store was damaged, and the damaged records are given up: writes have replaced them, or an
+    operator has accepted the loss."""
 
 
 CAUSES: Final[dict[int, str]] = {
@@ -73,8 +75,9 @@ class PartitionsInDoubt:
         store has lost unknown writes."""
         row = _stored(self._reader.newest)
         if damaged or (row is not None and not _is_valid(row)):
-            # Any key may be affected, and a damaged row may have said anything. Partitions of other
-            # owners are included, because the stored topology may be as old as the data.
+            # Any key may be affected, and a doubt row that is damaged may have listed any
+            # partition. Partitions of other owners are included, because the stored topology may be
+            # as old as the data.
             self.begin(range(partitions), DoubtCause.DAMAGE)
         elif row is not None:
             self.begin([number for (number,) in iter_unpack(">H", row[2:])], DoubtCause(row[1]))
@@ -82,7 +85,8 @@ class PartitionsInDoubt:
     def begin(self, partitions: Iterable[int], cause: DoubtCause) -> None:
         """Put partitions in doubt. Earlier comparisons do not count for them."""
         if cause is DoubtCause.DAMAGE and self._is_loss_accepted:
-            cause = DoubtCause.GIVEN_UP  # A peer has only now reported that same loss.
+            # A peer has only now reported the loss that the operator has already accepted.
+            cause = DoubtCause.GIVEN_UP
         keeps_cause = self.cause is DoubtCause.DAMAGE or cause is DoubtCause.GIVEN_UP
         if not (self.partitions and keeps_cause):
             self.cause = cause
@@ -109,7 +113,8 @@ class PartitionsInDoubt:
         """Return the row to write, if the stored list differs from the present one.
 
         The caller writes it in one batch with the member's identity. Only afterwards is the store
-        told to stop reporting its data loss, so a crash cannot erase both signs of the loss.
+        told to stop reporting its data loss, so a crash cannot erase both signs of the loss: this
+        row, and the store's report.
         """
         numbers = b"".join(partition.to_bytes(2) for partition in sorted(self.partitions))
         row = bytes((DOUBT_VERSION, self.cause)) + numbers if numbers else None
@@ -117,13 +122,14 @@ class PartitionsInDoubt:
 
 
 def is_damage_stored(read: Callable[[bytes], bytes | None]) -> bool:
-    """Whether the store with these rows has a doubt whose cause is ``DAMAGE``, or may be."""
+    """Whether the store that ``read`` reads has a doubt with the cause ``DAMAGE``. A doubt row that
+    is unreadable or malformed counts as such a doubt."""
     row = _stored(read)
     return row is not None and (not _is_valid(row) or row[1] == DoubtCause.DAMAGE)
 
 
 def _stored(read: Callable[[bytes], bytes | None]) -> bytes | None:
-    """The row; ``b""`` if it cannot be read."""
+    """The doubt row; ``None`` if there is none, and ``b""`` if it cannot be read."""
     try:
         return read(DOUBT_ROW)
     except StorageError:

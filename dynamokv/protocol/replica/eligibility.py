@@ -1,9 +1,9 @@
 """Quorum eligibility: which conditions rule out which uses of this member's copy of a partition.
 
 Quorums rely on each replica to remember what it has acknowledged. A copy that may lack writes must
-therefore not count. Such a partition is *in doubt*. Each *use* below is the tuple of the conditions
-that forbid it. ``ReplicaHealth.why_not`` takes a use, and returns the first of its conditions that
-holds.
+therefore not count. Its partition is said to be *in doubt*. Each *use* below is the tuple of the
+conditions that forbid it. ``ReplicaHealth.why_not`` takes a use, and returns the first of its
+conditions that holds.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ ANY_DOUBT: Final = Condition("this member may have lost writes")
 READ_ONLY: Final = Condition("this member's disk refuses writes")
 STALLED: Final = Condition("this member's disk has stalled")
 
-# Conditions of one partition. It is ``UNPREPARED`` at a new owner that has yet to delete the rows
-# of an earlier copy. ``DAMAGED`` also covers loss that the store has found before any read failed,
-# but holds only if there is another owner to repair it.
+# Conditions of one partition. A partition is ``UNPREPARED`` at a new owner that has yet to delete
+# the rows of an earlier copy. ``DAMAGED`` also covers loss that the store has found before any read
+# failed, but holds only if there is another owner to repair it.
 IN_DOUBT: Final = Condition("this member may have lost writes of the partition")
 UNPREPARED: Final = Condition("this member has not begun to copy the partition yet")
 MOVING: Final = Condition("the partition moves to other owners")
@@ -37,11 +37,13 @@ Use: TypeAlias = tuple[Condition, ...]
 
 READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT, REFUSING, STALLED)
 """Answer a read at consistency ``ONE`` from this copy. Only this use tests ``JUST_STARTED``: the
-others involve peers, whose messages are held back until they have confirmed this member's data."""
+other uses involve peers, whose messages are held back until they have confirmed this member's
+data."""
 
 COUNT: Final[Use] = (UNPREPARED, IN_DOUBT, STALLED)
 """Count in the quorum of a get, a put or a watch. Damage elsewhere in the partition does no harm. A
-read of a damaged key fails by itself, and a write over one puts the partition ``IN_DOUBT``."""
+read of a damaged key fails by itself, and a write that replaces a damaged record puts the partition
+``IN_DOUBT``."""
 
 LIST: Final[Use] = (UNPREPARED, IN_DOUBT, UNREADABLE, STALLED)
 """Count for a listing, which reads whole partitions."""
@@ -50,8 +52,8 @@ COORDINATE: Final[Use] = (READ_ONLY, IN_DOUBT)
 """Make new versions of ordinary keys, as their owner."""
 
 PROMISE: Final[Use] = (UNPREPARED, IN_DOUBT, DAMAGED)
-"""Answer a Paxos Prepare. After damage, a readable record may be an older one that repair
-brought."""
+"""Answer a Paxos Prepare. Damage forbids that even for a readable key, because the record may be an
+older one that repair has brought from another owner."""
 
 PROPOSE: Final[Use] = (READ_ONLY, *PROMISE)
 """Be the Paxos proposer of an atomic key."""

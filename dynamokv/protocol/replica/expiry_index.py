@@ -2,23 +2,25 @@
 be collected. It is kept in memory, so a write stores no further row for it.
 
 Without an index, the collector would scan a whole partition to find a few tombstones. An index with
-every expiring key would not fit into memory. So this one knows only the next keys exactly.
+every expiring key would not fit into memory. So this one knows exactly only the keys that can be
+collected soonest.
 
 A partition's *horizon* is the time up to which its owners have agreed to drop tombstones
 (``horizons.py``). It only rises. A row is *dead*, and may be dropped, once the horizon has reached
-the time of its deletion or expiry. That time is called the row's horizon here, or ``at``. The
-partition's Merkle tree reports each write to this index. The tombstone collector asks it for the
-dead rows, and deletes them in a *sweep*.
+the time of its deletion or expiry. In this module, that time is called the *row's horizon*, and
+variables name it ``at``. The partition's Merkle tree reports each write to this index. The
+tombstone collector asks it for the dead rows, and deletes them in a *sweep*.
 
 The index *lists* the keys with the lowest horizons, as many as it has room for. It summarises the
 others in one *span* for each bucket (a namespace of keys): their key range, and their lowest
-horizon. For example, of a=10, b=40, c=20 and d=30 it may list a and c, and keep the span b..d at
-30. When the horizon reaches 30, the collector scans b..d, drops d, and lists b. So a few expiries
-cause no scan, however large the store is, and a scan waits until an eighth of its rows are dead.
+horizon. For example, let the keys a, b, c and d have the horizons 10, 40, 20 and 30. The index may
+list a and c, and keep the span from b to d, with the horizon 30. When the partition's horizon
+reaches 30, the collector scans from b to d, drops d, and lists b. So a few expiries cause no scan,
+however large the store is, and a scan waits until an eighth of its rows are dead.
 
 Each durable row that can ever be collected is listed, or lies in a span. The index only says where
-to look, and the row itself decides. So a horizon here may be too low, which costs a read. It is
-never too high, which would keep a dead row.
+to look, and the row itself decides. So the index may have too low a horizon for a row, which only
+costs a read. It never has too high a horizon, because a dead row would then be kept.
 """
 
 from __future__ import annotations
@@ -52,20 +54,23 @@ KEPT_SHARE: Final = 3 / 4
 """A full list is cut to this share of its room, so that it is not sorted for each new row."""
 
 STORED_BYTES: Final = 8 * KiB
-"""The saved copy of a list is cut to this size, so that it is smaller than its tree."""
+"""The saved copy of a list is cut to this size, so that it is smaller than the Merkle tree with
+which it is saved."""
 
 SPANS_MAX: Final = 8
-"""Buckets of a partition that get a span of their own. Any others share one."""
+"""At most this many buckets of a partition get a span of their own. Any further buckets share one
+span."""
 
 DEAD_SHARE: Final = 1 / 8
 DEADLINE_GRACES: Final = 180
-"""A scan waits for this share of dead rows, but at most this many times the setting
-``tombstone_grace``. By default that is three hours, in which an eighth of the keys with a ``ttl``
-of a day expire."""
+"""The scan of a span waits until ``DEAD_SHARE`` of its rows are dead. But it waits at most
+``DEADLINE_GRACES`` times the setting ``tombstone_grace``. By default that is three hours, in which
+an eighth of the keys with a ``ttl`` of a day expire."""
 
 SAMPLE_ROWS: Final = 64
-"""A span keeps the horizons of the keys with the lowest hashes (a bottom-k sketch), in 1 KiB. That
-random sample tells how many rows the span has, and how many of them are dead."""
+"""A span keeps the horizons of this many of its keys: those with the lowest hashes (a bottom-k
+sketch), in 1 KiB. That random sample tells how many rows the span has, and how many of them are
+dead."""
 
 _SHARED: Final = b""
 _SCANNED: Final = b"scanned"
@@ -73,7 +78,8 @@ _SCANNED: Final = b"scanned"
 buckets share, and the one that is being scanned. Neither name can be a bucket's prefix."""
 
 _HORIZON_MAX: Final = (1 << 64) - 1
-"""No horizon gets this far, but an expiry time may."""
+"""The greatest horizon that can be stored. No partition's horizon gets this far, but a row's expiry
+time may be later still, and is then stored as this value."""
 
 _ENTRY: Final = Struct(">QHH")
 """The header of a stored entry: its horizon, and the lengths of ``first`` and ``end``. A listed row
@@ -81,14 +87,15 @@ is stored as a span with an empty ``end``."""
 
 
 class KeySpan(NamedTuple):
-    """Rows with first <= key < end that are not listed. None is dead below the horizon ``at``."""
+    """Rows with first <= key < end that are not listed. None of them is dead before the partition's
+    horizon has reached ``at``."""
 
     at: int
     first: bytes
     end: bytes
 
     def within(self, partition: int) -> Range:
-        """Its keys that belong to this partition."""
+        """The part of the span's key range that lies in this partition."""
         first, end = partition_range(partition)
         return max(first, self.first), min(end, self.end)
 
@@ -113,17 +120,18 @@ class ExpiryIndex:
         # By name: a bucket's key prefix, ``_SHARED`` or ``_SCANNED``.
         self._spans: dict[bytes, KeySpan] = {}
         # By span, its sample: hash, horizon, hash, horizon and so on, sorted by hash. A span that
-        # covers rows which were never listed has no sample, because it would miss those.
+        # covers rows which were never listed has no sample, because a sample would miss those rows.
         self._samples: dict[bytes, array[int]] = {}
         self._size_bytes = 0
-        # No listed row has a lower horizon. A removal may leave it too low: ``has_dead`` mends it.
+        # No listed row has a lower horizon than this. The removal of a row may leave this value too
+        # low, which ``has_dead`` corrects.
         self._lowest: float = inf
 
     # --- changes ----------------------------------------------------------------------------------
 
     def add(self, key: bytes, at: int) -> None:
-        """List a row. If it is listed, the lower horizon stays: a scan may show an older record
-        than the last change did."""
+        """List a row. If the row is listed already, the lower horizon stays, because a scan may
+        report an older record than the one that the last write reported."""
         known = self.listed.get(key)
         if known is not None and known <= at:
             return
@@ -160,7 +168,8 @@ class ExpiryIndex:
             del cut[first:]
 
     def cover(self, span: KeySpan, rows: Sequence[tuple[int, int]] = ()) -> None:
-        """Add a span, or widen that of its bucket. ``rows``: its keys' hashes and horizons."""
+        """Add a span, or widen the span that its bucket already has. ``rows`` has the hash and the
+        horizon of each key in the new span."""
         spans = self._spans
         name = bucket_prefix(span.first)
         # The span reaches beyond one bucket, or there are too many buckets.
@@ -198,12 +207,14 @@ class ExpiryIndex:
             weight = 2**64 / sample[-2] if len(horizons) == SAMPLE_ROWS else 1
             rows += weight * len(horizons)
             dead += weight * bisect_right(sorted(horizons), horizon)
-        # The dead rows of the list wait for the same sweep, so they count in its favour.
+        # The dead rows of the list wait for the same sweep, so they too make the sweep worth its
+        # cost.
         dead += bisect_right(sorted(self.listed.values()), horizon) if rows else 0
         return rows <= COLLECT_STEP_ROWS or dead >= DEAD_SHARE * rows
 
     def dead(self, horizon: int, since: int = -1) -> list[bytes]:
-        """The listed rows that are dead below this horizon, and were not below ``since``."""
+        """The listed rows that are dead below this horizon, and were not dead yet at the horizon
+        ``since``."""
         return sorted([key for key, at in self.listed.items() if since < at <= horizon])
 
     def spans(self) -> Iterator[KeySpan]:
@@ -213,9 +224,9 @@ class ExpiryIndex:
 
     def to_scan(self, horizon: int) -> KeySpan | None:
         """Go on with the span that is being scanned, or else begin one that the horizon has
-        reached. Returns the part that is still to be scanned. That span is kept under the name
-        ``_SCANNED``, because rows for which the list has no room form a new span of their
-        bucket."""
+        reached. Returns the part that is still to be scanned. The span is renamed ``_SCANNED`` for
+        the scan. That frees its bucket's name for a new span, which takes the scanned rows for
+        which the list has no room."""
         spans = self._spans
         if _SCANNED not in spans:
             name = next((name for name, it in spans.items() if it.at <= horizon), None)

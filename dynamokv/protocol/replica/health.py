@@ -1,9 +1,10 @@
 """The health of this member's replica, and what it may be used for.
 
 A copy that may lack acknowledged writes is *in doubt*, and must not count in a quorum. A full disk,
-unreadable rows or an unfinished move rule out other uses. A ``Use`` is the tuple of the conditions
-that forbid it. For example, counting in a quorum excludes ``UNPREPARED``. A partition is
-*unprepared* if this member is its new owner, and has yet to delete the rows of an earlier copy.
+unreadable rows or an unfinished move rule out other uses. Each way to use the copy is described by
+a ``Use``, the tuple of the conditions that forbid it. For example, the condition ``UNPREPARED``
+forbids counting in a quorum. A partition is *unprepared* if this member is its new owner, and has
+yet to delete the rows of an earlier copy.
 
 Other modules must not assign the attributes of ``ReplicaHealth``. They report what has happened by
 the ``on_...`` methods. Before they use the copy, they ask ``why_not``. The fast path of puts and
@@ -28,19 +29,21 @@ class ReplicaHealth:
     """What is wrong with one member's copy, if anything.
 
     Args:
-        on_damage: gets the partitions of each failed read, and whether any was readable until now.
+        on_damage: called after each failed read, with its partitions, and with whether any of them
+            had counted as readable until then.
 
     Attributes:
         is_fully_eligible: the member is in service, and all its partitions count in quorums.
             Damage does not prevent that, because a read of a damaged key fails by itself.
-        doubt: the partitions in which it may lack writes that it has acknowledged.
-        in_grace: it has just started, and waits for peers to confirm that its data is current
-            (``repair/recovery/stale_disk.py``).
-        refusal: why it serves nothing: it is in no ring any more, or is on the losing side of a
-            split brain.
+        doubt: the partitions in which the member may lack writes that it has acknowledged.
+        in_grace: the member has just started, and waits for peers to confirm that its data is
+            current (``repair/recovery/stale_disk.py``).
+        refusal: why the member serves nothing, or an empty string. It may be in no ring any more,
+            or on the losing side of a split brain.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         writable: its disk takes writes, as far as is known.
-        stalled: its disk does not answer, and it has withdrawn: the other owners go on without it.
+        stalled: its disk does not answer, and the member has withdrawn: the other owners go on
+            without it.
         holds_off_writes: it queues no more writes, because it is ``stalled``, or because too many
             already wait for a disk that does not answer.
         memory_full: the error for writes that add data, while the store is at its size limit. Any
@@ -51,8 +54,9 @@ class ReplicaHealth:
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
             lost.
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
-        store_damaged: that loss may include synced writes of unknown keys, as when a corrupt log
-            was cut off. If only unsynced writes are lost, ``store_forgot`` alone is set.
+        store_damaged: the data that the store found missing may include synced writes of unknown
+            keys, as when a corrupt log was cut off. If only unsynced writes are lost,
+            ``store_forgot`` alone is set.
     """
 
     def __init__(
@@ -73,7 +77,7 @@ class ReplicaHealth:
         self.stalled = self.holds_off_writes = False
         self.in_grace = self.closing = self.store_forgot = self.store_damaged = False
         self.memory_full: Refusal | None = None
-        self._at_bound: Refusal | None = None  # the same without advice about the ring
+        self._at_bound: Refusal | None = None  # ``memory_full`` without the advice on what to do
         self.why_no_time: Callable[[], str] | None = None
 
     def why_not(self, use: Use, partitions: Iterable[int] = ()) -> Condition | None:
@@ -110,7 +114,8 @@ class ReplicaHealth:
         ):
             if condition in use and not affected.isdisjoint(partitions):
                 return condition
-        # After the conditions above, because a write that is under way has to learn of those.
+        # ``STALLED`` is tested after the conditions above, so that it does not hide them from a
+        # write that is already under way.
         if self.stalled and eligibility.STALLED in use:
             return eligibility.STALLED
         # ``has_loss`` also knows of corrupt files that no read has met yet. Damage counts only if
@@ -146,7 +151,8 @@ class ReplicaHealth:
         self._update_eligibility()
 
     def on_refusal(self, why: str) -> None:
-        """The member has to stop serving for this reason. Without one, it may serve again."""
+        """The member has to stop serving for this reason. With an empty reason, it may serve
+        again."""
         self.refusal = why
         self._update_eligibility()
 

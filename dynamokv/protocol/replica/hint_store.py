@@ -20,10 +20,11 @@ and the bytes of its hints. They serve the size limits, and tell tombstone colle
 partitions have undelivered hints. After a start or a change of owners, a scan of all hints rebuilds
 the totals. That scan is the *count*, and ``HintDelivery`` calls ``count`` until it has ended.
 
-The count and the writes run side by side. The totals cover the rows before the count's ``_cursor``,
-so a write updates them only there, and leaves later rows to the count. ``counted`` says that the
-cursor has reached the end, so that the totals are complete. A partition with an unreadable hint
-counts as having hints, so that none of its tombstones is collected.
+The count and the writes run side by side. The totals cover only the hints before ``_cursor``, the
+key that the count has reached. So a write updates the totals only for a hint before that key, and
+leaves later hints to the count. ``counted`` says that the cursor has reached the end, so that the
+totals are complete. A partition with an unreadable hint counts as having hints, so that none of its
+tombstones is collected.
 
 Hints are read in pages. If the first row of a page is cold (not in memory), ``WouldBlock`` is
 raised, and the caller tries again later. At a later cold row, the page just ends. So an empty page
@@ -97,7 +98,8 @@ def partitions_of(hint_key: bytes) -> list[int]:
     """The partition of a hint's key, as a list; empty if the key is too short to name one."""
     row = row_keys.split_hint_row(hint_key)[1]
     # A row key begins with two bytes for the partition, and one for the keyspace. A scan's cursor
-    # may end after the partition, hence the ``- 1``, or before it.
+    # may be cut off right after the partition, which is still enough here (hence the ``- 1``). It
+    # may also be cut off before the partition.
     return [row_keys.partition_of(row)] if len(row) >= row_keys.ROW_PREFIX_BYTES - 1 else []
 
 
@@ -127,7 +129,7 @@ _DIGEST_BYTES = 8
 _END = row_keys.END_OF_HINTS
 
 HINT_READS = "hints"
-"""The name of counts and deliveries in the read budget."""
+"""The name under which the read budget charges the reads of counts and deliveries."""
 
 
 class HintPage(NamedTuple):
@@ -180,16 +182,17 @@ class HintStore:
         missed_ms: by owner, the wall time of the first write without a hint that it may still lack.
             Anti-entropy reports the replication lag from it, and compares with these owners even
             if they are in another region. It removes an entry when that owner has caught up.
-        arriving_until: only kept here. ``HintDelivery`` sets it, in monotonic seconds, when hints
-            arrive from another region. Until then, anti-entropy does not compare with other
-            regions, because that would carry the same records.
-        actors: by partition, the *actor* id, its name in vector clocks, under which this member
-            makes versions without owning the partition. The coordinator builds such a version on
-            the key's hints, and enters a random id here if the partition has none. The ids are not
+        arriving_until: a time in monotonic seconds, which this class does not use itself.
+            ``HintDelivery`` sets it when hints arrive from another region. Until that time,
+            anti-entropy does not compare with other regions, because that would carry the same
+            records.
+        actors: by partition, the *actor* id (a name in vector clocks) under which this member makes
+            versions if it does not own the partition. The coordinator builds such a version on the
+            key's hints, and enters a random id here if the partition has none. The ids are not
             stored on disk. This class removes an id as soon as a hint that was made under it may be
-            gone, because a version covers all earlier ones of its actor. Suppose that x was
-            written, delivered and forgotten. A later y under the same id would erase x, although
-            nobody who wrote y saw x.
+            gone, because a version covers all earlier ones of its actor. Suppose that a value x was
+            written, and its hint was delivered and deleted. A later value y under the same id would
+            erase x, although the writer of y never saw x.
     """
 
     def __init__(
@@ -257,7 +260,8 @@ class HintStore:
 
     @property
     def _has_none(self) -> bool:
-        """Whether the totals prove that there are no hints, or did when the present count began."""
+        """Whether the totals prove that there are no hints, or proved it when the present count
+        began."""
         return not (self.by_target or self.doubtful) and (self.counted or self._had_none)
 
     def _is_absent(self, hint_key: bytes) -> bool:
@@ -271,15 +275,15 @@ class HintStore:
         return is_proved and not self._working_set.has([hint_key])  # whether it is in memory
 
     def require(self, targets: Iterable[NodeId], keys: Sequence[bytes]) -> None:
-        """Read the hints that new ones would replace. If some are cold, this begins to fetch them,
-        and raises ``WouldBlock``."""
+        """Read the stored hints that new hints for these targets and keys would replace. If some
+        are cold, this begins to fetch them, and raises ``WouldBlock``."""
         rows = [row_keys.hint_row(target, key) for target in targets for key in keys]
         self._working_set.require([it for it in rows if not self._is_absent(it)])
 
     def full_for(self) -> list[NodeId]:
         """For alerts and metrics, the targets whose limit is reached: the largest hints that were
-        refused still do not fit. Without a refusal, which a restart forgets, a hundredth of the
-        limit has to fit."""
+        refused still do not fit. If no refusal is known, as after a restart, a target counts as
+        full when less than a hundredth of the limit is free."""
         least = min(self._target_bytes, self._all_bytes) // 100
         targets = sorted({*self.by_target, *self._refused})
         return [it for it in targets if not self._has_room(it, self._refused.get(it, least))]
@@ -329,7 +333,8 @@ class HintStore:
         # Until the count after a start has ended, ``by_target`` may lack some owners.
         for target in sorted({*owners, *self.by_target}):
             at = row_keys.hint_row(target, key)
-            # The totals may already count a deletion that is only staged.
+            # The totals may already exclude a hint whose deletion has not reached the disk yet (is
+            # *staged*). Such a hint has to be read.
             is_absent = self._is_absent(at) and at not in self._reader.staged
             value = None if is_absent else read(at)
             if value and value[0] == HintKind.DATA:
@@ -369,7 +374,8 @@ class HintStore:
         """
         rows = self._add_hints(target, keys, new, HintKind.DATA, bounded=bounded)
         if rows is None:
-            # Refused before the coordinator counts this member as a replica.
+            # No acknowledged write is lost: the coordinator has not counted this member as a
+            # replica yet.
             self._counters["hints_refused"] += len(keys)
         else:
             self._counters["hints_kept"] += len(rows)
@@ -401,7 +407,7 @@ class HintStore:
                 # its hints. Refuse them, rather than make the event loop wait.
                 return None
             changes = self._changes(target, keys, new, kind)  # This read waits for the disk.
-        # The bytes that the hints add. A replaced hint already has its key.
+        # The bytes that the hints add. If a hint replaces another, its key takes no further room.
         grown = sum(
             len(value) - len(old) if old else len(hint_key) + len(value)
             for hint_key, old, value in changes
@@ -569,7 +575,8 @@ class HintStore:
         self.size = 0
         self._cursor = row_keys.HINTS
         self.doubtful.clear()
-        # The disk may have refused a hint. If only owners have changed, a new id does no harm.
+        # Forget the actor ids, because the disk may have refused a hint that was made under one of
+        # them. If only the owners have changed, that is unnecessary, but does no harm.
         self.actors.clear()
         self._unreadable_targets.clear()
 
@@ -599,9 +606,11 @@ class HintStore:
             }
             for target, stats in self.by_target.items():
                 if not self._has_room(target, limits.BATCH_GROUP_BYTES):
-                    # There is no room for the writes of one full message of a batch. So hints may
-                    # have been dropped before a restart, which has forgotten ``missed_ms``. If not,
-                    # the entry costs at most some comparisons, and overstates the lag meanwhile.
+                    # This target's hints are so near their limit that one full message of a batch
+                    # would not fit. So hints may have been refused before a restart, and the
+                    # restart has forgotten ``missed_ms``. Assume that the target has missed writes.
+                    # If it has not, the entry only costs some comparisons, and overstates the
+                    # replication lag meanwhile.
                     self.missed_ms.setdefault(target, stats.oldest_ms)
         return strays
 
@@ -620,7 +629,8 @@ class HintStore:
                 has_moved = hint.kind is HintKind.REFERENCE and not self._owns(hint.partition)
                 is_stray = has_moved or hint.target not in owners[hint.partition]
                 if is_stray and hint.kind is HintKind.DATA:
-                    # Its reassignment merges it with these rows.
+                    # Reassigning the stray will merge it with these rows, so bring them into
+                    # memory.
                     others = [row_keys.hint_row(it, hint.key) for it in owners[hint.partition]]
                     self._working_set.require([hint.key, *others])
                 self._cursor = hint_key + b"\x00"
@@ -654,7 +664,7 @@ class HintStore:
             is_done = self._count(self._reader.scan(self._cursor, end), owners, strays)
         except StorageError:
             self._counters["damaged_reads"] += 1
-            # These count as having hints, until a later count can read every row.
+            # These partitions count as having hints, until a later count can read every row.
             self.doubtful.update(partitions)
             self._unreadable_targets.add(row_keys.split_hint_row(self._cursor)[0])
             self.unhinted.update(partitions)

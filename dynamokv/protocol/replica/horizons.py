@@ -1,4 +1,4 @@
-"""Collection watermarks: they say when a tombstone may be dropped, and keep the deleted value from
+"""Keeps the times that say when a tombstone may be dropped, and that keep the deleted value from
 coming back afterwards. All are times of the hybrid logical clock, and 0 means none.
 
 A tombstone keeps a late copy of the deleted value from returning, so dropping it after a fixed time
@@ -7,8 +7,9 @@ agree on a time below which they refuse every write that they do not know. This 
 such times:
 
 - The *write watermark* of a member: it has promised to create no write below this time.
-- The *horizon* of a partition: this member knows all writes below it that any owner knows, and no
-  coordinator creates one any more. So an unknown version below it was deleted, and is refused.
+- The *horizon* of a partition: of the writes below this time, this member knows all that any owner
+  knows, and no coordinator creates such a write any more. So an unknown version below it was
+  deleted, and is refused.
 - The *collected* time of a partition: all owners have a horizon at least this high. So rows that
   were dead by then may be dropped, and older entries of vector clocks pruned.
 
@@ -84,12 +85,14 @@ class HorizonTable:
         watermark: this node creates no write below it.
         adopted: the horizons, by partition that has one.
         collected: by partition, the time below which all dead rows may be deleted.
-        wanted: by partition, a time above which a horizon would let a long vector clock be pruned.
+        wanted: by partition, the time that the horizon has to pass before a long vector clock can
+            be pruned.
         heard: members whose watermarks this node has received in this run. ``HorizonGossip`` enters
             them. In a move to this node, only the copies of these members count.
         fences_set: number of fences set so far, which is the ``number`` of the latest.
         raised: number of horizons adopted so far. A get reads its local copy again if this has
-            changed meanwhile, or the records that have arrived since would pass for deleted.
+            changed meanwhile, because versions that have reached this member since the first read
+            would otherwise be mistaken for deleted ones.
         dropped: partitions whose horizons were dropped, and whose horizon rows have yet to be
             deleted. Each has the serial number of its drop.
     """
@@ -178,8 +181,10 @@ class HorizonTable:
         admitted = horizon_rules.admit(incoming, ours, self.adopted.get(partition, 0))
         if admitted is incoming:
             return incoming
-        # Deleted versions were left out. If none remains, the sender is told so: a hint is then
-        # done, and a new write fails, because its coordinator has lost its write watermark.
+        # Deleted versions were left out. If no version remains, the sender is told so. If it has
+        # sent a hint, it may then delete the hint. If it has sent a new write, the write fails: its
+        # coordinator must have lost its write watermark, or it would not have created such an old
+        # version.
         self._counters["below_horizon"] += 1
         return admitted if admitted and records.dots_of(admitted) else KeptOut.OUTDATED
 
@@ -204,9 +209,9 @@ class HorizonTable:
     def forgets(self, key: bytes, claimed: int, known: int) -> bool:
         """Whether a peer's knowledge proves that this node lost some of its own writes to a key.
 
-        ``claimed`` is the time up to which the peer's vector clock of the key covers them, and
-        ``known`` the same for this node's. Writes below the horizon prove nothing, because their
-        row may have been collected.
+        ``claimed`` is the time up to which the peer's vector clock of the key covers this node's
+        writes, and ``known`` is the time up to which this node's own vector clock covers them.
+        Writes below the horizon prove nothing, because their row may have been collected.
         """
         return claimed > known and claimed >= self.adopted.get(row_keys.partition_of(key), 0)
 
@@ -265,8 +270,8 @@ class HorizonTable:
     def adopt(self, partition: int, horizon: int) -> Row:
         """Set the horizon of a partition. Returns its row, which has to be written synced.
 
-        The log keeps the order of writes. So after a power cut, a horizon never stands without a
-        write that it covers.
+        The log keeps the order of writes. So if the horizon survives a power cut, all earlier
+        writes survive it too.
         """
         self._fences.pop(partition, None)
         self.dropped.pop(partition, None)
@@ -321,8 +326,9 @@ class HorizonTable:
 
 
 def has_ended(horizons: HorizonTable, key: bytes, held: bytes) -> KeptOut | None:
-    """Why the expiry of a stored record must not be extended; ``None`` if it may. If it was dead
-    below the horizon or a fence, other owners may have dropped it already."""
+    """Why the expiry of a stored record must not be extended; ``None`` if it may. If the record had
+    expired before the horizon, or before the time of a fence, other owners may have dropped it
+    already."""
     partition = row_keys.partition_of(key)
     # The time from which the whole record is dead; ``None`` if it never expires.
     ended = horizon_rules.collectable_at(held)

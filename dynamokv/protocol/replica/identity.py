@@ -1,5 +1,6 @@
 """Keeps a member's identity across restarts: its node id, and the *actor* id that stands for it in
-vector clocks. At each start, ``next_identity`` turns the stored row into that of the new run::
+vector clocks. At each start, ``next_identity`` turns the stored row into the identity of the new
+run::
 
     identity row = CBOR [version = 1, node id, actor, clean, clock ceiling]
 
@@ -26,10 +27,11 @@ _OVERFLOW = re.compile(rb"[\xf4\xf5]\xc2(\x49.{9}|\x4a.{10})", re.DOTALL)
 Releases up to 0.5.0 stored that if the wall clock showed a date after 2527."""
 
 FALLBACK_PREFIX = b"\xff\xfb"
-"""Begins the actor ids under which a fallback member creates versions of keys that it does not own.
-A context with only such ids shows that its reader has seen only hints. So a fallback member refuses
-a delete with that context, which would miss the owners' versions. If an owner's random id has this
-prefix by chance, the only harm is that some deletes are refused while no owner can be reached."""
+"""Begins the actor ids under which a *fallback member*, which stands in for an unreachable owner,
+creates versions of keys that it does not own. A context (the vector clock that a read returns) with
+only such ids shows that its reader has seen only hints. So a fallback member refuses a delete with
+that context, which would miss the owners' versions. If an owner's random id has this prefix by
+chance, the only harm is that some deletes are refused while no owner can be reached."""
 
 
 class Identity(NamedTuple):
@@ -57,8 +59,9 @@ class Identity(NamedTuple):
     def decode(cls, data: bytes) -> Identity:
         """Read the row. Raises ``ValueError`` for anything that no release has written."""
         if _OVERFLOW.fullmatch(data, _CLEAN_AT):
-            # No version or ballot could be stored at that time. The ceiling before it is lost, so
-            # the run counts as a crash, and the next one takes a new actor id.
+            # While the clock showed such a date, no version or ballot could be stored. But the
+            # valid ceiling from before is lost. So treat that run as if it had crashed, and the
+            # next run takes a new actor id.
             data = data[:_CLEAN_AT] + codec.encode(False) + codec.encode(0)
         fields = codec.decode(data)
         if type(fields) is not list or len(fields) != 5 or fields[0] != IDENTITY_VERSION:
@@ -94,8 +97,8 @@ def next_identity(stored: bytes | None, *, forgot: bool, rng: Rng) -> Identity:
     data missing.
 
     Raises:
-        ValueError: the row is damaged. The node must not start under a new identity, because its
-            old one is unknown.
+        ValueError: the row is damaged. The node must not start under a new identity, because the
+            store belongs to an earlier identity, which is now unknown.
     """
     if stored is None:
         return Identity(

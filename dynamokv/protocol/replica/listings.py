@@ -42,7 +42,7 @@ LISTINGS: Final = "listings"
 """The name, in the read budget, of the listings that this member coordinates."""
 
 PARTITIONS_AHEAD: Final = 8
-"""Cold partitions that a listing fetches at once."""
+"""How many of the following partitions a listing fetches ahead when it meets a cold one."""
 
 BEGIN_ROWS: Final = 4
 """To begin the scan of a partition takes about as long as to send this many rows."""
@@ -54,8 +54,8 @@ SKIPPED_PER_ROW: Final = 4
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     """Answer with one page of a listing: the rows whose names begin with the scan's ``prefix``,
     from the key ``start`` on, in the partitions below ``until``."""
-    # A cache bucket was cleared, and the holder of a read lease may still serve values from before
-    # that.
+    # Refuse while a cache bucket has been cleared, and the holder of a read lease may still serve
+    # values from before the clearing.
     if state.ring.clears and state.has_outdated_caches():
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
@@ -63,8 +63,8 @@ def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
         text = "proposals from before the present topology are still on their way to the disk"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:
-        # ``attempt`` calls ``read_rows`` so that a cold row raises ``WouldBlock``, and blocks
-        # nothing.
+        # ``attempt`` calls ``read_rows`` so that a cold row raises ``WouldBlock`` instead of
+        # waiting for the disk.
         page = state.reader.working_set.attempt(read_rows, state, message, "listings of peers")
         # If the reads have waited for the disk, the answer is delayed, which slows the peer down.
         return state.read_budget.paced("listings of peers", [Send(peer, page)])
@@ -111,10 +111,10 @@ def read_partitions(
 
     Args:
         pages: how much to read, in pages of the usual size.
-        skips_deleted: leave out the rows that have no value, whatever the reader's clock says.
+        skips_deleted: leave out the rows that count as deleted on every reader's clock.
         task: who is charged in the read budget.
     """
-    clears = state.ring.clears  # the clear marks, whose keys are listed as expired
+    clears = state.ring.clears  # the cleared caches, whose older keys are listed as expired
     monotonic = state.clock.monotonic
     scan = state.reader.scan_visible if with_values else state.reader.scan_heads
     shown = bytes if with_values else records.without_values
@@ -142,7 +142,7 @@ def read_partitions(
                     break
                 bytes_left -= len(record)
                 if len(record) == limits.ROW_HEAD_BYTES:
-                    # Its values count too, because ``items()`` reads those of a page at once.
+                    # A large record's values count too: ``items()`` reads a page's values at once.
                     bytes_left -= records.size_of(record)
                     record = _enough_of(state, key, record)
                 if is_passing(record):  # a tombstone, or values that expire
@@ -157,8 +157,8 @@ def read_partitions(
         except WouldBlock:
             _read_ahead(scan, rest if key == first else (), message.prefix)
             if not (keys or skipped) and (ends_at == inf or key == message.start):
-                raise  # No row or partition is done, or the next page would begin as this one.
-            # End the page at the cold row. It comes after ``key`` if that has been dealt with.
+                raise  # No row or partition is done, so the listing would not advance.
+            # End the page at the cold row. That row comes after ``key`` if ``key`` is done.
             following = key + b"\0" if key in (*keys[-1:], message.start) else key
         except StorageError:
             state.health.on_failed_read([partition])
@@ -184,7 +184,7 @@ def _read_ahead(
     scan: Callable[[bytes, bytes], Iterable[object]], partitions: Iterable[int], prefix: bytes
 ) -> None:
     """Have the first rows of the next partitions fetched, after a partition was cold from its
-    start. Otherwise each would end a page."""
+    start. Otherwise each cold partition would end a page of its own."""
     for partition in islice(partitions, PARTITIONS_AHEAD):
         with suppress(StorageError, WouldBlock):
             any(scan(*prefix_range(partition, prefix)))
