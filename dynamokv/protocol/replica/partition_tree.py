@@ -11,9 +11,9 @@ Since the tree sees every write, it also keeps four things that would otherwise 
 - The *passing* rows, whose versions are all tombstones or expire. The expiry index
   (``expiry_index.py``) says when such rows can be deleted.
 - The keys that are ``written`` during a *stream*, which copies the partition to a new owner in
-  *blocks* of rows. They are sent after the blocks.
+  *blocks* of rows. These keys are sent after the blocks.
 - The *notes*: the keys that change during a round of tombstone collection, each with its earlier
-  head. With them, the round can compare the owners' copies while writes go on.
+  head. With the notes, the round can compare the owners' copies while writes go on.
 """
 
 from __future__ import annotations
@@ -37,20 +37,20 @@ QUEUED_MAX: Final = 8
 of a member goes through the queues of all its trees in one step."""
 
 WRITTEN_MAX: Final = 4096
-"""Written keys that are noted while a partition is streamed to a new owner. Beyond that,
-anti-entropy has to find them."""
+"""The most written keys that are remembered while a partition is streamed to a new owner. If more
+keys are written, anti-entropy has to find them."""
 
 NOTED_MAX: Final = 8192
-"""Keys of a partition that are noted for a round of tombstone collection. Beyond that, the notes
-end, and the partition leaves the round."""
+"""The most changed keys of a partition that are noted for a round of tombstone collection. If more
+keys change, the notes are dropped, and the round skips the partition."""
 
 
 class PartitionTree:
     """The Merkle tree of one partition, its numbers of rows, and its expiry index.
 
     Changes are queued, and hashed when the tree is read or the queue is full. So a key that is
-    written repeatedly is hashed once, and the rest costs less in a batch. To count rows hashes
-    nothing, because a node counts those of all its trees in one step.
+    written repeatedly is hashed once, and the other keys cost less in a batch. Counting the rows
+    does not hash the queue, because a node counts the rows of all its trees in one step.
 
     Attributes:
         seed: hash seed of the tree.
@@ -107,14 +107,15 @@ class PartitionTree:
             self._apply_pending()
 
     def take(self, key: bytes, record: bytes) -> None:
-        """Add a row of the snapshot. Changes of the same row may be applied before or after it."""
+        """Add a row of the store's snapshot from which this tree is being built. Changes of the
+        same row may be applied before or after it."""
         self.replace(key, None, record)
 
     def take_block(self, summary: BlockSummary) -> None:
         """Add the rows of a stream's block, none of which the store had. The summary has their
         Merkle tree and their counts."""
         self._apply_pending()
-        self.end_notes()  # They would lack these keys.
+        self.end_notes()  # The notes would lack the keys of this block.
         self._tree.add(decode(summary.tree, self.seed))
         self.hashed_rows += summary.rows
         self._passing += summary.passing
@@ -199,13 +200,14 @@ class PartitionTree:
         if self._more_passing is None:
             before = self._before
             self._more_passing = 0
-            # A loop, because ``sum`` with a generator takes longer for so few.
+            # A loop, because ``sum`` with a generator takes longer for so short a queue.
             for key, new in self.after.items():
                 self._more_passing += _is_passing(new) - _is_passing(before[key])
         return self._passing + self._more_passing
 
     def expiry_index(self) -> ExpiryIndex:
-        # Apply the queue only if it affects the index: the collector asks all trees in one step.
+        # Apply the queue only if it affects the index: tombstone collection asks all trees for
+        # their indexes in one step.
         changes = chain(self._before.values(), self.after.values())
         if any(map(records.is_passing, filter(None, changes))):
             self._apply_pending()

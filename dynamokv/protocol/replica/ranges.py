@@ -3,12 +3,13 @@
 In an ordered bucket, the items of one partition key share a row key prefix, and the rest of each
 row key is the item's *sort key*. A coordinator sends ``FetchRange`` to the owners, and merges their
 answers. Each answer has the sort keys, a *cursor* after which the range goes on (empty at its end),
-and the ``doubtful`` keys, which for ordinary items are those with siblings.
+and the ``doubtful`` keys, of which the answer cannot say for certain whether they exist. An
+ordinary item is doubtful if it has siblings.
 
 Rules:
-    - Deleted and expired rows count towards the bounds of an answer, and its cursor is the last row
-      examined. Otherwise a run of tombstones, as at the head of a queue, would block the member, or
-      never be passed.
+    - Deleted and expired rows count towards the limits on the work for one answer, and the answer's
+      cursor is the last row examined. Otherwise a run of tombstones, as at the head of a queue,
+      would block the member, or never be passed.
     - A deleted atomic key is not simply left out, because a delete that one owner has accepted may
       never be chosen by Paxos. The key goes into ``doubtful`` instead, with the digest of its
       record. If a majority reports the same digest, the delete was chosen, and the key needs no
@@ -39,7 +40,8 @@ from dynamokv.wire.messages import RefusedReason
 from dynamokv.wire.messages.ranges import DIGEST_BYTES, FetchRange, ListRange, RangeFetched
 
 STEP_SECONDS: Final = 0.001
-"""How long one answer may read. A get can wait for such a step at each member that it passes."""
+"""How long a member may read rows for one answer. The time is short, because a get may have to wait
+this long at each member that it passes."""
 
 
 def serve_range(state: NodeState, peer: bytes, message: FetchRange) -> list[Effect]:
@@ -58,7 +60,7 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
         StorageError: a row cannot be read.
         WouldBlock: the first row has to be fetched from the disk.
     """
-    # No item has an empty sort key, and as a cursor that would end the range.
+    # No item has an empty sort key, and an empty cursor would mean the end of the range.
     start = prefix + (wanted.start or b"\0")
     end = prefix + wanted.stop if wanted.stop else end_of_prefix(prefix)
     found: list[bytes] = []
@@ -73,7 +75,8 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
         # Only the *head* of each record is read: its versions, without their values.
         for key, record in state.reader.walk_heads(start, end, reverse=wanted.reverse):
             if ends_at == inf:
-                # The time counts from the first row, for which whole blocks were read.
+                # The time limit begins after the first row, because finding that row has read whole
+                # blocks of the store.
                 ends_at = monotonic() + STEP_SECONDS
             rows_left -= 1
             sort_key = key[prefix_bytes:]

@@ -2,8 +2,8 @@
 
 A tree is saved as a row of the store. Each later change of its partition goes into a *journal*
 (``tree_journal.py``), which the next start replays. As the journal grows, the trees that are
-furthest behind are saved again, and its beginning is deleted. So its size, and the time of a start,
-do not depend on the amount of data. ``docs/formats/trees.md`` has the rows.
+furthest behind are saved again, and the journal's beginning is deleted. So the journal's size, and
+the time of a start, do not depend on the amount of data. ``docs/formats/trees.md`` has the rows.
 
 A wrong tree could let tombstone collection lose data. These rules keep each saved tree, with the
 journal, equal to the store:
@@ -13,20 +13,22 @@ journal, equal to the store:
 - The saved tree is deleted before rows change outside a batch: by a dropped range, a streamed
   table, or the end of a *quarantine*, in which the store refuses to read a damaged range. It is
   also deleted when the tree in memory is dropped.
-- The rows count only with the *seal*, a row that names their random *generation*. A refused batch
-  ends the generation, so nothing has to be undone, and rows that are left of it do no harm.
-- The seal has a copy of the member's identity row, which every start changes. So it shows whether a
-  process that keeps no journal has used the store.
+- Saved trees and their journal carry a random id, their *generation*. A start trusts them only if
+  one further row, the *seal*, names that generation. If the store refuses a batch, the generation
+  ends. So nothing has to be undone, and the leftover rows of that generation do no harm.
+- The seal has a copy of the member's identity row, which every start changes. So the seal shows
+  whether a process that keeps no journal has used the store.
 - Nothing is loaded from a store that has lost unknown rows, or for a quarantined partition.
 
 This module writes nothing itself: ``rows_for`` adds its rows to each batch of the store's writes.
 
-Small trees are quickly built, so they are saved only at a clean stop, and deleted at their first
-change. The same holds for all trees of a member that is in memory or has little space.
+Small trees are quickly built, so they are saved only at a clean stop, and the saved row is deleted
+at the tree's first change. The same holds for all trees of a member that is in memory or has little
+space.
 
-So a saved tree is in one of three states. It is *current* after it was saved. A large one is
-*behind* from its first logged change, until it is saved again. A discarded one is *obsolete*, until
-a batch has deleted its row.
+So a saved tree is in one of three states. It is *current* after it was saved. A large tree is
+*behind* from its first logged change, until it is saved again. A discarded tree is *obsolete*,
+until a batch has deleted its row.
 
 Source: Mohan et al., "ARIES" (TODS 1992), for fuzzy checkpoints and the table of dirty pages.
 """
@@ -64,28 +66,31 @@ JOURNAL_BYTES: Final = 16 * MiB
 journal would speed up a start, and slow down writes."""
 
 UNSAVED_ROWS: Final = 131_072
-"""A tree is small if it has less than its share of this many rows, which a start builds in a few
-seconds."""
+"""A tree is small if its rows, times the number of owned partitions, are fewer than this. A start
+builds the trees for this many rows in a few seconds."""
 
 UNSAVED_BYTES: Final = 128 * MiB
-"""No tree with rows is small in a store of this size, which a start may have to read whole."""
+"""In a store of at least this size, every tree with rows counts as large, because a start might
+have to read the whole store to build the trees."""
 
 SPACE_BYTES_MIN: Final = 256 * MiB
-"""In less space, the trees and their journal would take over a tenth of it."""
+"""A store that is limited to less than this saves its trees only at a clean stop. The trees and
+their journal would take over a tenth of its space."""
 
 STEP_BYTES: Final = 1 * MiB
 """The bytes of trees that a running member saves in one batch. They are encoded in a few
 milliseconds."""
 
 STOP_BYTES: Final = 4 * MiB
-"""The same for a clean stop. A store with little space gets only one such batch."""
+"""The bytes of trees that a clean stop saves in one batch. A store with little space gets only one
+such batch."""
 
 SEARCH_UPKEEPS: Final = 5
 """Calls of ``upkeep``, one each second, between two searches for large trees that are not saved."""
 
 REFUSED_UPKEEPS: Final = 60
-"""Upkeeps until the next search after a refused batch. It is long, because saving would burden a
-disk that is nearly full."""
+"""Calls of ``upkeep`` until the next search, after the store has refused a batch. The pause is
+long, because saving would burden a disk that is nearly full."""
 
 _VERSION: Final = b"\4"  # the format that is written
 _WITH_JOURNAL: Final = (b"\3", _VERSION)  # the formats that have a journal
@@ -100,8 +105,8 @@ _LENGTH_BYTES: Final = 4
 
 
 class SavedTrees:
-    """The saved trees of one member. While there are any, it is ``reader.extender``, which the
-    store asks for further rows of each batch.
+    """The saved trees of one member. While there are any, this object is ``reader.extender``: the
+    store asks it for rows to add to each batch.
 
     Its state assumes that the last batch is applied, until ``on_refused`` says otherwise.
 
@@ -144,12 +149,14 @@ class SavedTrees:
         # The trees that the clean stop has saved.
         self._saved_by_stop: set[int] = set()
         # The bytes logged, times the number of saved trees. For each ``JOURNAL_BYTES`` of this
-        # credit, one tree is saved again. So all are saved while the journal grows by that much.
+        # credit, one tree is saved again. So all trees are saved once while the journal grows by
+        # ``JOURNAL_BYTES``.
         self._credit = 0
         self._pause = 0  # the number of upkeeps until the next search for unsaved trees
         self._stored_bytes = 0  # the size of the store at the last search
-        # Rows that a start would wrongly trust. The next batch deletes the ``_obsolete`` ones. The
-        # last batch had those in ``_deleting``, which become obsolete again if it is refused.
+        # Rows that a start would wrongly trust. The next batch deletes the ``_obsolete`` ones.
+        # ``_deleting`` has the rows that the last batch deleted. They become obsolete again if that
+        # batch is refused.
         self._obsolete: set[bytes] = set()
         self._deleting: set[bytes] = set()
         # ``trees`` calls this for a tree that was wrong, or stops following the writes.
@@ -172,7 +179,7 @@ class SavedTrees:
     def stop(self) -> bool:
         """At a clean stop: let the next batch save the changed trees, the largest first.
 
-        Returns whether that should be a batch of its own, after which the caller asks again.
+        Returns whether the caller should write a batch just for these trees, and then call again.
         """
         self._is_stopping = True
         if self._was_refused:
@@ -196,7 +203,7 @@ class SavedTrees:
         return self._bounded is None or self._bounded.limit_bytes >= SPACE_BYTES_MIN
 
     def _large(self, partitions: Iterable[int]) -> list[int]:
-        """Those of these known trees that are worth logging their changes."""
+        """Select the partitions whose trees are so large that it pays to log their changes."""
         if not (self._is_durable and self._has_space):
             return []
         known = self._trees.by_partition
@@ -256,21 +263,24 @@ class SavedTrees:
         return rows
 
     def on_refused(self) -> None:
-        """The store has refused the last batch, so it lacks rows that later ones would build on."""
+        """The store has refused the last batch, so it lacks rows that later batches would build on.
+        End the generation."""
         self._obsolete |= self._deleting
         self._was_refused = True
         self._pause = REFUSED_UPKEEPS
         self._give_up()
 
     def rows_before_bypass(self, ranges: Sequence[Range]) -> list[Row]:
-        """The deletions of the saved trees of these ranges, which have to be durable before rows
-        change there outside a batch. The next batch repeats them, as they may fail."""
+        """The rows that delete the saved trees of these key ranges. They have to be durable before
+        the ranges change outside a batch. The next batch repeats the deletions, because they may
+        fail."""
         if _overlaps(ranges, TREE_ROWS, END_OF_TREES):
             self._give_up()
             return [(key, None) for key in sorted(self._obsolete)]
         for partition in [it for it in self._saved if _overlaps(ranges, *partition_range(it))]:
             self._discard(partition)
-        # No other rows, because a full disk has to be able to drop a range.
+        # Return only the deletions for these ranges, because a member must be able to drop a range
+        # even if its disk is full.
         keys = [it for it in self._obsolete if _overlaps(ranges, *partition_range(_partition(it)))]
         return [(key, None) for key in sorted(keys)]
 
@@ -292,7 +302,8 @@ class SavedTrees:
         large = set(self._large(partitions))
         room = STOP_BYTES if self._is_stopping else STEP_BYTES
         for partition in partitions:
-            # The due ones are saved in any case, because they bound the journal.
+            # The trees that are furthest behind (``due``) are saved even without room, because that
+            # keeps the journal short.
             if room <= 0 and partition not in due:
                 break
             rows[tree_row(partition)] = data = header + _encode(known[partition])
@@ -346,8 +357,8 @@ class SavedTrees:
 
     def load(self, actor: Actor, partitions: int) -> None:
         """Take over the saved trees of the owned partitions. Only the first call does anything.
-        ``actor`` is the member's id in vector clocks, and ``partitions`` their number in the
-        ring."""
+        ``actor`` is the member's id in vector clocks, and ``partitions`` the number of partitions
+        in the ring."""
         if self._is_loaded:
             return
         self._is_loaded = True
@@ -418,7 +429,8 @@ class SavedTrees:
                 self._behind.setdefault(partition, position)
         if journal.end < max(positions.values(), default=0):
             raise ValueError("the journal of the Merkle trees has lost its end")
-        # Without this, the journal would grow without bound over many short runs.
+        # Begin with credit for the part of the journal beyond ``JOURNAL_BYTES``. Otherwise many
+        # short runs would never save a tree again, and the journal would grow without bound.
         self._credit = max(0, journal.end - journal.start - JOURNAL_BYTES) * len(positions)
 
 
@@ -452,8 +464,8 @@ def _split_field(data: bytes) -> tuple[bytes, bytes]:
 
 
 def _decode(data: bytes, seed: int, index: ExpiryIndex) -> PartitionTree:
-    """Read a tree's row of any version into an empty index. Raises ``ValueError`` if it is
-    malformed, or of another ring."""
+    """Decode a tree's row of any format, and fill the empty expiry ``index`` from it. Raises
+    ``ValueError`` if the row is malformed, or of another ring."""
     start = _HEADER_BYTES if data.startswith(_WITH_JOURNAL) else _PREFIX_BYTES
     rest = data[start + _COUNTS.size :]
     if not rest:

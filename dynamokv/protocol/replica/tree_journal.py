@@ -45,8 +45,10 @@ class TreeJournal:
     """The journal of one member.
 
     Attributes:
-        prefix: begins the value of each of its rows. Other rows belong to an earlier journal.
-        start, end: the position of its first change, and that of the next one.
+        prefix: begins the value of each of its rows. Rows with another prefix belong to an earlier
+            journal.
+        start, end: the position of its first change, and the position that the next appended change
+            will get.
     """
 
     def __init__(self, prefix: bytes, start: int = 0) -> None:
@@ -54,7 +56,8 @@ class TreeJournal:
         self.start = self.end = start
         self._page_ends = deque[int]()
         self._tail = bytearray()
-        # The rows of the present tail, and those of the longest one, which are still in the store.
+        # The number of rows in the present tail, and in the longest tail so far. The rows of the
+        # longest tail are still in the store.
         self._tail_rows = self._tail_rows_max = 0
 
     def append(self, changes: bytes) -> Row:

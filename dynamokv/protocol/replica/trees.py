@@ -63,7 +63,8 @@ class TreeBuild:
         return self.rows
 
     def is_reading(self, partition: int) -> bool:
-        """Whether it has taken its snapshot of this partition, and so misses later writes."""
+        """Whether this build has taken its snapshot of this partition, so that it has to be told of
+        later writes."""
         return partition == self.partition and self.rows is not None
 
 
@@ -75,7 +76,7 @@ class MerkleTrees:
         by_partition: the known trees.
         unknown: owned partitions without a tree, in the order in which they are built.
         build: the build in progress, of a missing tree or to verify a known one.
-        unreadable: damage of partitions that cannot be read; these have no tree.
+        unreadable: the partitions that cannot be read, each with its damage. They have no tree.
         fresh: partitions to schedule for comparison, because their tree has become known or because
             they are damaged.
         checked_at: when the last partition of a whole verification round was finished, in the
@@ -136,7 +137,7 @@ class MerkleTrees:
         )
 
     def expiry_index(self, partition: int) -> ExpiryIndex | None:
-        """Where the rows of a partition are that can be collected; ``None`` while the tree is not
+        """The index of a partition's tombstones and expiring rows; ``None`` while the tree is not
         known."""
         tree = self.by_partition.get(partition)
         return tree.expiry_index() if tree is not None else None
@@ -195,7 +196,8 @@ class MerkleTrees:
 
     def cannot_read(self, partition: int) -> bool:
         """Drop the tree of a partition with an unreadable row: it would promise rows that this node
-        cannot serve. The other owners restore the row. Returns whether this is news."""
+        cannot serve. The other owners restore the row. Returns whether the partition is owned, and
+        was not known to be unreadable."""
         owned = partition in self.by_partition or partition in self.unknown
         if not owned or partition in self.unreadable:
             return False
@@ -208,8 +210,9 @@ class MerkleTrees:
     def about_to_change(
         self, rows: Iterable[Row], visible: Callable[[bytes], bytes | None]
     ) -> Changes:
-        """Two dicts by key: the old heads of the rows whose tree is known or being built, and what
-        the batch writes, cut to its head for those rows. ``visible`` reads the present record."""
+        """Prepare for a batch, and return two dicts by key. The first has the old head of each row
+        whose tree is known or being built. The second has what the batch writes, cut to the head
+        for the rows in the first dict. ``visible`` reads the present record."""
         # If a batch holds a row more than once, the last one counts.
         before: dict[bytes, bytes | None] = {}
         after = dict(rows)
@@ -255,7 +258,7 @@ class MerkleTrees:
         seed."""
         tree = self.by_partition.get(partition)
         if self.build is not None and self.build.partition == partition:
-            # Its snapshot may or may not have the block.
+            # Abandon the build, because its snapshot may or may not have the block.
             self.build = None
         if tree is not None and tree.seed == seed:
             tree.take_block(summary)
