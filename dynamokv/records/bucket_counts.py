@@ -1,10 +1,10 @@
 """Row counts for each bucket of one partition, so that a count or a listing need not scan it.
 
-A bucket has up to three *groups* of rows, each named by the prefix that its names share: the items
-of its ordered buckets, its counters, and its other keys. Each write has to update four sums for its
-group. To do that in one addition, the sums are packed into one number modulo 2^128, the group's
-*tally*. What a row adds to it is the row's *weight*. A tally has four fields of 32 bits, from the
-highest::
+A bucket has up to three *groups* of rows: its items (the keys of an ordered bucket), its counters,
+and its other keys. A group is named by the prefix that the names of its rows share. Each write has
+to update four sums for its group. To do that in one addition, the sums are packed into one number
+modulo 2^128, the group's *tally*. What a row adds to it is the row's *weight*. A tally has four
+fields of 32 bits, from the highest::
 
     sum of the hashes of the live keys | live rows | uncertain rows | all rows
 
@@ -13,8 +13,8 @@ live nor a tombstone, for example because it expires. Only a read can tell wheth
 
 Rules:
     - A tally depends only on the rows, so changes may be added in any order.
-    - Equal numbers of live rows do not show that two replicas have the same keys. Equal sums of
-      their hashes do, well enough for a count.
+    - Equal numbers of live rows do not show that two replicas have the same keys. Equal sums of the
+      keys' hashes do show that, reliably enough for a count.
     - At most ``GROUPS_MAX`` groups are counted. Once a group was left out, the counts are
       *partial*. From then on no group is added, even if there is room again, because its tally
       might lack its earlier rows.
@@ -102,8 +102,8 @@ class BucketCounts:
 
     def live(self, keys: bytes, items: bytes) -> int | None:
         """The number of live rows and the sum of their hashes, packed as the two highest fields of
-        a tally. They cover two groups: a bucket's ``keys`` and its ``items``. ``None`` if only a
-        scan can tell which keys exist."""
+        a tally. Both fields cover two groups: a bucket's ``keys`` and its ``items``. ``None`` if
+        only a scan can tell which keys exist."""
         tallies = self._tallies
         if self.is_partial and not (keys in tallies and items in tallies):
             return None
@@ -145,7 +145,8 @@ def keys_in(live: Iterable[int | None]) -> int:
 
 
 def groups_with(prefix: bytes) -> tuple[bytes, ...]:
-    """The groups that can have names with this prefix; none if it names no whole bucket."""
+    """The groups that can have names with this prefix; none if the prefix does not include a
+    bucket's whole name."""
     row = row_key(0, prefix)
     bucket = bucket_prefix(row + b"\0")[ROW_PREFIX_BYTES:]
     if not prefix.startswith(bucket):

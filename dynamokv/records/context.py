@@ -15,8 +15,8 @@ cover siblings that the coordinator kept, because the client has not seen them. 
 write (its coordinator's actor id and its time) is stored separately: a context that covered it
 would also cover every earlier write of the same actor.
 
-A *copy* is a put of a restore or an import. It writes siblings that a ring has held already, so its
-token says that ``sibling_cap`` does not apply.
+A *copy* is a put of a restore or an import. It writes siblings that were already stored together in
+some ring, so its token says that ``sibling_cap`` does not apply.
 
 A *rewrite* stores a value again in another form. It must not hide a concurrent write, so its token
 asks for a version that is older than any such write.
@@ -38,16 +38,16 @@ from dynamokv.types import ACTOR_BYTES, Actor
 
 READ_TOKEN = b"\x01"
 WRITE_TOKEN = b"\x02"
-# The next two numbers differ from the others in at least two bits, so that one flipped bit does not
-# change a token's kind.
+# Each of the next two kinds differs from every other kind in at least two bits, so that one flipped
+# bit does not change a token's kind.
 COPY_TOKEN = b"\x07"
 REWRITE_TOKEN = b"\x04"
 SEAL_BYTES = 8
 DOT_BYTES = ACTOR_BYTES + 8
 
 NOTHING_SEEN = READ_TOKEN + bytes(SEAL_BYTES)
-"""The token of a put that a later one has replaced before it was sent. Its context is empty, so it
-replaces nothing, and is valid for every key without a checksum."""
+"""The token for a put that was superseded by a later put before it was sent. The token's context is
+empty, so the put replaces nothing, and the token is valid for every key without a checksum."""
 
 _HEAD_BYTES = len(READ_TOKEN) + SEAL_BYTES
 
@@ -74,12 +74,12 @@ def token_of(record: bytes, seal: bytes) -> bytes:
 
 
 def for_copy(token: bytes) -> bytes:
-    """The token of a copy, which replaces what this token of a read does."""
+    """Turn the token of a read into the token of a copy. Both replace the same writes."""
     return COPY_TOKEN + token[1:]
 
 
 def for_rewrite(token: bytes) -> bytes:
-    """The token of a rewrite, which replaces what this token of a read does."""
+    """Turn the token of a read into the token of a rewrite. Both replace the same writes."""
     return REWRITE_TOKEN + token[1:]
 
 
@@ -125,7 +125,7 @@ def open_token(token: bytes, row_key: bytes, context_key: bytes) -> Context:
 
 def own_dot(token: bytes) -> Dot | None:
     """The write that returned this token; ``None`` for the token of a read. The caller has verified
-    it."""
+    the token."""
     if not token.startswith(WRITE_TOKEN):
         return None
     actor = Actor(token[_HEAD_BYTES : _HEAD_BYTES + ACTOR_BYTES])

@@ -4,19 +4,20 @@ If a counter were one stored number, one of two concurrent increments would repl
 each *actor* (a member's id in vector clocks) writes only a sibling of its own. Each sibling is one
 of three *parts*, whose bytes are in ``docs/formats/counters.md``:
 
-- A *share* is the running total of one actor, which alone replaces it. So concurrent increments are
-  siblings, and a read adds them up. A share that has not changed for ``rest_ms`` milliseconds is
-  *closed*: it never changes again, and its actor opens a new one.
+- A *share* is the running total of one actor, and only that actor updates it. So concurrent
+  increments are siblings, and a read adds them up. A share that has not changed for ``rest_ms``
+  milliseconds is *closed*: it never changes again, and its actor opens a new one.
 - A *base* keeps the record short. An owner *folds* all shares that had closed before some time: it
   replaces them with a base, which holds their sum. That time is the base's *cut*.
-- A *reset* replaces all that it has seen, and notes the last total of each actor as an *offset*. It
-  also has a cut, just after its own time.
+- A *reset* replaces all parts that its writer has seen, and notes the last total of each actor as
+  an *offset*. It also has a cut, just after its own time.
 
 For example, a reset replaces a's share of 100, while a raises that share to 105. The merge has the
 share of 105 and the offset of 100, so the count is 5.
 
 Rules:
-    - Of several bases, only that with the latest cut counts, because two owners may fold at once.
+    - Of several bases, only the base with the latest cut counts, because two owners may fold at
+      once.
     - A base whose cut is before a reset does not count. Its maker may not have known of the reset.
     - Of an actor's offsets, only the latest counts. Otherwise two resets would subtract twice.
     - Parts with different expiries are summed separately, so that each increment expires with the
@@ -44,7 +45,8 @@ RESET = b"\xffR"
 """The tags of the parts. No CBOR item begins like them."""
 
 AMOUNT_BYTES: Final = 16
-"""Sums of 64-bit amounts never fill this. It is fixed, so that an increment needs no new room."""
+"""The size of a stored total, which sums of 64-bit amounts never exceed. The size is fixed, so that
+an increment does not make the record longer."""
 
 _SHARE: Final = Struct(">2sQI16s")
 _BASE: Final = Struct(">2sQ16s")
@@ -52,12 +54,14 @@ _RESET: Final = Struct(">2sQ")
 _OFFSET: Final = Struct(">8sQQ16s")
 
 INCREMENT: Final = b"+"
-"""As the context of a put: add the amount that is its value. No token begins like this."""
+"""A put with this context adds its value, an amount, to a counter. No real context begins with this
+byte."""
 
 DELETE = b"-"
 ASSIGN = b"="
-"""Before the token of a read, as the context of a put: delete the counter, or give it a count. The
-value is that count, and then a reset with the offsets of what was read."""
+"""A put deletes a counter, or gives it a count, if its context is ``DELETE`` or ``ASSIGN`` followed
+by the token of a read. The put's value is that count, followed by a reset with the offsets of the
+shares that were read."""
 
 CHANGES: Final = {INCREMENT: "incr", DELETE: "delete", ASSIGN: "reset"}
 """The first bytes of the contexts that make a put change a counter, each with its call's name."""
@@ -84,14 +88,15 @@ def decode_amount(data: bytes) -> int:
 
 
 class Count(NamedTuple):
-    """What a counter shows, and when the last of it expires; 0 for never."""
+    """The value of a counter, and when its last part expires (0 for never)."""
 
     value: int
     expires_ms: int
 
 
 class Share(NamedTuple):
-    """The total since the hybrid time ``opened``. It closes ``rest_ms`` after its last dot."""
+    """One actor's total since the hybrid time ``opened``. The share closes ``rest_ms`` after its
+    last write."""
 
     opened: int
     rest_ms: int
@@ -112,7 +117,8 @@ class FoldedShares(NamedTuple):
 
 
 class ShareOffset(NamedTuple):
-    """A share as a reset has seen it: the time of its dot, when it would close, and its total."""
+    """A share as a reset has seen it: the time of its last write, the time at which it would close,
+    and its total."""
 
     time: int
     closes: int
@@ -160,7 +166,7 @@ class CounterParts:
         return cls(records.decode(record).versions if record else ())
 
     def merge_reset(self, value: bytes) -> bool:
-        """Take in an encoded reset. Returns False if the value is none."""
+        """Take in an encoded reset. Returns False if the value is not a reset."""
         # A reset is a header, which is shorter than an offset, and then any number of offsets.
         if value[:2] != RESET or len(value) % _OFFSET.size != _RESET.size:
             return False
@@ -175,7 +181,7 @@ class CounterParts:
         return max((it for it in self.shares if it.dot.actor == actor), default=None)
 
     def closes(self, share: Version) -> int:
-        """The hybrid time from which its actor no longer replaces a share."""
+        """The hybrid time at which a share closes, so that its actor no longer updates it."""
         return share.dot.time + time_at(self.shares[share].rest_ms)
 
     def offset_of(self, share: Version) -> int:
@@ -184,8 +190,8 @@ class CounterParts:
         return offset.total if offset and self.shares[share].opened <= offset.time else 0
 
     def offsets_after_reset(self) -> dict[Actor, ShareOffset]:
-        """The offsets of a reset that replaces all these parts. One for each actor is enough,
-        because only its latest share can grow."""
+        """The offsets of a reset that replaces all these parts. One offset for each actor is
+        enough, because only an actor's latest share can grow."""
         offsets = dict(self.offsets)
         for version, share in self.shares.items():
             offset = ShareOffset(version.dot.time, self.closes(version), share.total)
@@ -193,7 +199,7 @@ class CounterParts:
         return offsets
 
     def sums(self, shares: Iterable[Version]) -> dict[int, int]:
-        """By expiry, the sum of these shares and of the base that counts."""
+        """For each expiry, the sum of these shares and of the valid base with the latest cut."""
         by_cut = sorted((base, version.expires_ms) for version, base in self.bases.items())
         # For each expiry, the base with the latest cut comes last, and so stays in the dict.
         sums = {expires_ms: base.total for base, expires_ms in by_cut if base.cut >= self.cut}
@@ -204,7 +210,7 @@ class CounterParts:
 
     def count(self, wall_ms: int) -> Count | None:
         """The count at this time; ``None`` if the counter is missing, deleted or expired."""
-        # The sums that have not expired, by their expiry, of which 0 means never.
+        # The sums that have not expired, by their expiry. An expiry of 0 means never.
         sums = self.sums(self.shares).items()
         live = {expires_ms: total for expires_ms, total in sums if not 0 < expires_ms <= wall_ms}
         return Count(sum(live.values()), 0 if 0 in live else max(live)) if live else None
@@ -232,9 +238,10 @@ def is_long(record: bytes) -> bool:
 
 
 def may_change_expiry(sent: bytes, merged: bytes) -> bool:
-    """Whether the record ``sent`` has a share whose coordinator might have chosen another expiry,
-    had it known the record ``merged``. An owner then reports ``merged`` to that coordinator. Shares
-    that have only grown do not matter, so this is rare even for a hot counter."""
+    """Whether the coordinator that wrote a share in the record ``sent`` might have chosen another
+    expiry, if it had known the record ``merged``. If so, an owner reports ``merged`` to that
+    coordinator. Shares that have only grown do not matter, so this is rare even for a hot
+    counter."""
     return _outline(sent) != _outline(merged) and bool(CounterParts.of(sent).shares)
 
 

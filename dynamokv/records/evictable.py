@@ -11,7 +11,8 @@ kind, so it gets another kind::
       large entry (which names its parts)
 
 Rules:
-    - A mark is at the start, which no application chooses. So no other value has one by chance.
+    - A mark is at the start of the stored bytes, which an application's value cannot choose freely.
+      So no other value has one by chance.
     - The header's first byte starts no CBOR item, so a marked value is never decoded as it is.
     - An atomic integer has no mark, because it may be a counter, which an eviction would reset.
 """

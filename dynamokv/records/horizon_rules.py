@@ -3,15 +3,16 @@ horizon, and when a record can be deleted.
 
 Once a tombstone is gone, a late copy of the deleted value looks like a new write. So tombstones are
 collected only below the *horizon* of their partition, a time of the hybrid clock. Every owner of
-the partition knows all writes below it, and no coordinator creates one any more.
+the partition knows all writes below the horizon, and no coordinator creates a write below it any
+more.
 
 Rules:
     - The functions depend only on the record and the horizon, not on a clock. So all owners decide
       alike, and no owner brings back what another has collected.
     - If an owner does not know a version below the horizon, that version was deleted and collected.
       It is removed from an incoming record. Its context entry stays, which is harmless.
-    - A record is collectable when all its versions are dead, and its whole context is below the
-      horizon.
+    - A record is collectable when all its versions are tombstones or have expired, and its whole
+      context is below the horizon.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ def admit(incoming: bytes, ours: Context, horizon: int) -> bytes:
     """The part of an incoming record that an owner may merge. ``ours`` is the owner's own context
     of the key.
 
-    Returns the same object if that is all of it, and ``records.ABSENT`` if it is nothing.
+    Returns ``incoming`` itself if all of it may be merged, and ``records.ABSENT`` if nothing may.
 
     Args:
         incoming: a validated record.
@@ -66,8 +67,9 @@ def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
     comparison of the earlier record with other owners then proves nothing. The records' heads,
     without the values, are enough.
 
-    An eviction turns a version into a tombstone with the same dot. That does not count: it makes no
-    record collectable below a time under which the members have promised to make no more writes.
+    An eviction turns a version into a tombstone with the same dot. That does not count as a gain.
+    The members have promised to make no more writes below some time, and an eviction makes no
+    record collectable at a horizon below that time.
     """
     before = set(_versions_below(earlier, time))
     dots = {it.dot for it in before}
@@ -76,8 +78,8 @@ def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
 
 
 def _versions_below(record: bytes | None, time: int) -> tuple[Version, ...]:
-    """The versions written before this time, without values. An expiry after the time counts as
-    none, because a touch may extend it at any moment."""
+    """The versions written before this time, without values. An expiry after the time is left out,
+    because a call of ``touch`` may extend it at any moment."""
     return tuple(
         version if time_at(version.expires_ms) <= time else version._replace(expires_ms=0)
         for version in (records.versions_without_values(record) if record else ())

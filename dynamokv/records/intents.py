@@ -30,23 +30,23 @@ INTENT: Final = b"\x05\xff"
 
 HELD_MS: Final = WALL_MS_MAX - 1
 """The expiry that marks the record of an intent. A listing sees expiries but no values, and learns
-from this one that it has to read the key."""
+from this special expiry that it has to read the key."""
 
 
 class Release(IntEnum):
-    """What a release does with the intent that it names. Append only."""
+    """What a release does with the intent that it names. New values are only appended."""
 
     APPLY = 0
     UNDO = 1
     UNDO_IF_LATE = 2
-    """Undoes it only if its ``patience_ms`` is over. Also returns what the key holds afterwards. No
-    other request shows an intent."""
+    """Undoes the intent only if its ``patience_ms`` is over. It also returns what the key contains
+    afterwards, and is the only request whose answer can show an intent."""
     UNDO_AFTER_CONFLICT = 3
     """Differs from ``UNDO`` only in the metrics."""
 
 
 class WriteIntent(NamedTuple):
-    """A change that takes effect if its transaction commits. The key keeps its version until then.
+    """A change that takes effect if its transaction commits. Until then, the key keeps its version.
 
     Attributes:
         id: identifies one attempt of the transaction.
@@ -58,8 +58,9 @@ class WriteIntent(NamedTuple):
         old, new_version, began_ms: the content before the transaction, the key's version after a
             commit, and when the hold began. The member that takes the hold sets them.
         is_committed: in the primary's intent, the transaction has committed.
-        catalog_version: the version that the writer knows of the bucket's *catalog*, the list of
-            its stored indexes and feeds; 0 for none. Only a request has it. It is not stored.
+        catalog_version: the version of the bucket's *catalog* (the list of its stored indexes and
+            feeds) that the writer knows; 0 for none. This field is sent in requests, but is not
+            stored.
     """
 
     id: bytes
@@ -86,7 +87,7 @@ _FIELD_TYPES: Final = [
 ]
 """The types that the fields of a ``WriteIntent`` may have, in their order."""
 
-_new_intent = constructor(WriteIntent)  # for each hold and each release
+_new_intent = constructor(WriteIntent)  # a quicker constructor, for each hold and release
 
 
 def intent_in(content: bytes) -> WriteIntent | None:
@@ -123,8 +124,8 @@ def without_values(content: bytes) -> bytes:
 def grows_only_briefly(key: bytes, record: bytes) -> bool:
     """Whether the space that this row adds is freed again without a delete, so that a full member
     may accept it. That holds for an intent whose new value is no longer than its old one, because
-    its release drops one of the two. It also holds for the receipt or the feed record of a
-    delete."""
+    its release drops one of the two. It also holds for the receipt or the feed record that a delete
+    leaves (``receipts.py``)."""
     with suppress(ValueError):
         register = latest(record) if is_atomic_row(key) else None
         if register and (intent := intent_in(register.content)):
@@ -137,7 +138,7 @@ def grows_only_briefly(key: bytes, record: bytes) -> bool:
 def _is_valid(intent: WriteIntent) -> bool:
     if (*map(type, intent),) not in _FIELD_TYPES:
         return False
-    # One test covers all numbers: the union of their bits is negative or too large if any one is.
+    # One test covers all numbers: their bitwise OR is negative or too large if any of them is.
     bits = intent.patience_ms | intent.new_expires_ms | intent.old_expires_ms | intent.began_ms
     bits |= intent.new_version | intent.catalog_version
     if not (0 <= bits <= U64_MAX and is_atomic_name(intent.primary)):

@@ -12,9 +12,9 @@ transfers treat them like any other.
 Rules:
     - An item is hashed without its sort key. So the items of one partition key share a partition,
       in which the store sorts them.
-    - No text has either shape, and random bytes have one with a chance of 2^-64 for each position.
-      The API refuses an ordinary key of such a shape, so no ordinary call reaches an item or a
-      counter.
+    - No UTF-8 text looks like either encoding. Random bytes do so with a chance of 2^-64 for each
+      position at which the separator could stand. The API refuses an ordinary key of such a shape,
+      so no ordinary call reaches an item or a counter.
     - The first byte keeps each kind together, so that a listing can ask for that kind alone.
 """
 
@@ -27,15 +27,15 @@ from dynamokv import limits
 from dynamokv.records.keys import split_name
 
 SEPARATOR: Final = bytes.fromhex("f89d3be671c0a4")
-"""Random, and no valid UTF-8. Its bytes all differ, so a search for it cannot find a match that
-begins in the partition key and ends in the real separator."""
+"""Random bytes that are not valid UTF-8. They all differ, so a search for the separator cannot find
+a match that begins in the partition key and ends in the real separator."""
 
 ITEM_BYTE: Final = 0xFF
 ITEMS: Final = bytes((ITEM_BYTE,))
 COUNTERS: Final = b"\xfe" + SEPARATOR
 
 KEY_BYTES_MAX: Final = limits.KEY_BYTES_MAX - len(COUNTERS)
-"""What is left for a counter's key, or for a partition key and a sort key together."""
+"""The most bytes for a counter's key, or for a partition key and a sort key together."""
 
 
 class KeyKind(Enum):
@@ -66,7 +66,8 @@ def split_item(name: bytes) -> tuple[bytes, bytes]:
 
 
 def own_key(name: bytes) -> bytes:
-    """The key that the application has passed for a storage name; of an item, its sort key."""
+    """The key that the application has passed for a storage name; for an item, only the sort
+    key."""
     key = split_name(name)[1]
     return key if kind_of(name) is KeyKind.ORDINARY else key.partition(SEPARATOR)[2]
 

@@ -6,8 +6,9 @@
            atomic keys: 128 + bucket length
     row  = partition u16 | keyspace u8 | name               used by stores and replicas
 
-So each partition is one contiguous key range in the store. Partitions from 0x8000 up hold no data.
-The last of these prefixes hold the node's own rows, which are never sent under these keys::
+So each partition is one contiguous key range in the store. Partition numbers from 0x8000 up hold no
+data. The highest of these numbers are prefixes for the node's own rows, which are never sent under
+these keys::
 
     image    = 0xFFF9 | id of a snapshot, 8 bytes | row
     ballot   = 0xFFFA | partition u16
@@ -46,7 +47,8 @@ END_OF_BALLOTS: Final = b"\xff\xfb"
 
 COPIES: Final = b"\xff\xfb"
 END_OF_COPIES: Final = b"\xff\xfc"
-"""One row for each partition: the move in which this member has copied its data."""
+"""One row for each partition. It names the move (the change of owners) during which this member has
+copied the partition's data."""
 
 HORIZONS: Final = b"\xff\xfc"
 WATERMARK_ROW: Final = HORIZONS + b"\xff\xff"
@@ -56,7 +58,8 @@ has promised to create no write."""
 
 TREE_ROWS: Final = b"\xff\xfd"
 END_OF_TREES: Final = b"\xff\xfe"
-"""The range of the saved Merkle trees: one row for each partition, and then the three below."""
+"""The range of the saved Merkle trees: one row for each partition, and then the rows under the next
+three constants."""
 
 TREE_SEAL_ROW: Final = TREE_ROWS + b"\x80\x00"
 JOURNAL_PAGES: Final = TREE_ROWS + b"\x80\x01"
@@ -80,13 +83,14 @@ LONG_LEASES_ROW: Final = b"\xff\xff\x00long leases"
 LEASE_SETTING_ROW: Final = b"\xff\xff\x00lease setting"
 """The longest ``read_lease`` under which a lease may be running, if that is above the default."""
 SUCCESSOR_ROW: Final = b"\xff\xff\x00successor"
-"""The addresses of the other ring, or of the copy of this member, to which it has given way."""
+"""The addresses of the successor to which this member has given way. The successor is another ring,
+or a copy of this member."""
 UNCONFIRMED_ROW: Final = b"\xff\xff\x00unconfirmed"
 """After a start at a new address: the stored addresses that this member must not use yet, because
 its directory may be a copy from another ring (``joining/remembered.py``)."""
 FORMER_SEEDS_ROW: Final = b"\xff\xff\x00former seeds"
-"""The seeds that were addresses of members earlier. They show that the settings name this ring,
-even if those members have moved."""
+"""The seeds (configured addresses of the ring) at which members used to be. They show that the
+settings name this ring, even if those members have moved."""
 LAST_ADDRESS_ROW: Final = b"\xff\xff\x00last address"
 """The address that this member had before it was removed."""
 HANDED_OVER_ROW: Final = b"\xff\xff\x00handed over"
@@ -96,9 +100,9 @@ HAS_OWNED_ROW: Final = b"\xff\xff\x00has owned"
 ABANDONED_ROW: Final = b"\xff\xff\x00abandoned"
 """Present from the command ``abandon`` until all indexes and feeds are marked as outdated."""
 ABANDONED_WRITES: Final = "writes"
-"""The word in that row if the command has also given up the writes of a damaged log."""
+"""The word in ``ABANDONED_ROW`` if the command has also given up the writes of a damaged log."""
 RELEASES_ROW: Final = b"\xff\xff\x00releases"
-"""The feature level that each other member has last named."""
+"""The feature level that each other member has last announced."""
 
 END_OF_DATA: Final = b"\x80\x00\x00"
 """All data rows, of every possible partition, are below this key."""
@@ -134,19 +138,19 @@ _RECEIPTS: Final = bytes((_ATOMIC + len(RECEIPT_BUCKET),)) + RECEIPT_BUCKET
 _TRANSIENT: Final = (_LEASES, _RECEIPTS, _FEEDS)
 
 BARRIER_BUCKET: Final = b"dynamokv.barriers"
-"""The bucket of the keys that barriers delete (``protocol/coordinator/lost_write.py``). It holds no
-value."""
+"""The bucket for *barriers*: deletes whose acknowledgement proves that earlier writes are durable
+(``protocol/coordinator/lost_write.py``). The bucket never holds a value."""
 
 _BARRIERS: Final = bytes((len(BARRIER_BUCKET),)) + BARRIER_BUCKET
 
 
 def _lengths(*kinds: int, prefix_bytes: int = 0) -> list[range]:
-    """A table for quick validation: by the first byte of a name, the valid lengths of that name and
-    a prefix. The first byte is the bucket's length plus one of ``kinds``."""
+    """A table for quick validation. For each first byte of a name, it has the valid lengths of such
+    a name, plus ``prefix_bytes``. The first byte is the bucket's length plus one of ``kinds``."""
     lengths = [range(0)] * 256
     for kind in kinds:
         for bucket_bytes in range(_BUCKET_MAX + 1):
-            shortest = prefix_bytes + 1 + bucket_bytes + 1  # with the first byte, and a key of one
+            shortest = prefix_bytes + 1 + bucket_bytes + 1  # with the first byte and a 1-byte key
             lengths[kind + bucket_bytes] = range(shortest, shortest + _KEY_MAX)
     return lengths
 
@@ -173,8 +177,8 @@ def split_name(name: bytes) -> tuple[bytes, bytes]:
 
 
 def bucket_prefix(row: bytes) -> bytes:
-    """The part of a data row's key that all keys of its bucket share in that partition. A shorter
-    key is returned as it is."""
+    """The part of a data row's key that all keys of its bucket share in that partition. A row key
+    that is too short to name a bucket is returned as it is."""
     length = row[ROW_PREFIX_BYTES] % _ATOMIC if len(row) > ROW_PREFIX_BYTES else 0
     return row[: ROW_PREFIX_BYTES + 1 + length]
 
@@ -227,8 +231,8 @@ def split_hint_row(key: bytes) -> tuple[NodeId, bytes]:
 
 
 def marks_row(peer: NodeId) -> bytes:
-    """The row key of the high-water counters that this member has told a peer, and has heard from
-    it. They detect a stale disk."""
+    """The row key of the *marks* for a peer: the highest counters that this member has told the
+    peer, and has heard from it. They reveal a member whose disk is an old copy."""
     return b"\xff\xff\x00marks" + peer
 
 
@@ -242,7 +246,7 @@ def horizon_row(partition: int) -> bytes:
 
 
 def copy_row(partition: int) -> bytes:
-    """The row key of the move that a partition's rows belong to."""
+    """The key of the row that names the move in which this member has copied a partition."""
     return COPIES + partition.to_bytes(2)
 
 

@@ -2,8 +2,8 @@
 
 A value that is too large for one key is split into *parts*, each an atomic key of its own. The
 entry's key then holds only a *head*, which names the number of parts and their *token*, the unique
-id of that write. The token includes the size of the whole entry, so that the owner of any one part
-knows how much is coming::
+id of the write that made them. The token includes the size of the whole entry, so that the owner of
+any one part knows the size of all parts together::
 
     key   = "part:" | token in hexadecimal | ":" | number of the part
     token = 0x512ED001 | bytes of all parts u32 | 8 random bytes
@@ -29,7 +29,8 @@ PART_BYTES: Final = MiB // 2
 """The size of a part. With its encoding, it stays well below the size limit of a value."""
 
 HEAD_KINDS: Final = (b"\2", evictable.HEAD)
-"""The first byte of an atomic key's content that is a head: a lasting one, or an evictable one."""
+"""The first byte of an atomic key's content if that content is a head. There is one byte for an
+ordinary entry, and one for an entry that may be evicted."""
 
 HEAD_FORMAT: Final = 1
 HEAD_FIELDS: Final = Struct(">B16sH??I16s")
@@ -58,7 +59,8 @@ def part_names(token: bytes, parts: int) -> list[str]:
 
 
 def parts_of(record: bytes) -> list[bytes]:
-    """The storage names of the parts of the head in a record. Empty if it has no head."""
+    """If a record contains the head of a large entry, the storage names of that entry's parts.
+    Otherwise an empty list."""
     # An atomic key's record holds its value in a *register*. ``latest`` picks the one with the
     # highest ballot.
     content = register.content if (register := latest(record)) else b""

@@ -27,14 +27,14 @@ each request, so they slice the bytes instead of decoding them. They use these s
     ============================  ==============================================================
 
 Rules:
-    - Each state has exactly one encoding: sorted, without duplicates, every dot covered by the
-      entry of its actor. Anything else is refused, so a record from a peer can be trusted like a
-      local one.
+    - Each state of a key (its versions and their context) has exactly one encoding: sorted, without
+      duplicates, every dot covered by the entry of its actor. Anything else is refused, so a record
+      from a peer can be trusted like a local one.
     - Entries below the floor are accepted, because stored records may have them. The next merge
       prunes them.
     - The digest covers everything except the values, because a dot never gets another value.
       So it costs the same for any value size, and equal states have equal digests.
-    - The numbers never change their meaning: a change of the format gets a new version number.
+    - The fields never change their meaning: a change of the format gets a new version number.
 """
 
 from __future__ import annotations
@@ -102,15 +102,15 @@ _CONTEXT = slice(_HEAD.size, _HEAD.size + _ENTRY.size)
 
 SHORT_ENTRIES = 6
 """A context with more entries is *long*, and its next write tries to raise its floor. This many
-leave room for a floor and five owners, so that a ring without crashes needs no floors."""
+entries leave room for a floor and five owners, so that a ring without crashes needs no floors."""
 
 ENTRY_COUNT, SHORT = slice(4, 6), SHORT_ENTRIES.to_bytes(2)
-"""``record[ENTRY_COUNT] > SHORT`` is true for a long context. Every write makes this test, so it is
-written out to save a call."""
+"""``record[ENTRY_COUNT] > SHORT`` is true for a long context. Every write makes this test, so
+callers use the expression in place of a function, to save a call."""
 
 VERSION_COUNT, ONE_VERSION = slice(2, 4), _ONE
-"""``record[VERSION_COUNT] > ONE_VERSION`` is true for a record with siblings, also without a
-call."""
+"""``record[VERSION_COUNT] > ONE_VERSION`` is true for a record with siblings. This expression, too,
+saves a function call."""
 
 _FEW_START = bytes((RECORD_VERSION, 0)) + _SINGLE
 _ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(SHORT_ENTRIES + 1)]
@@ -138,11 +138,11 @@ class Existence(IntEnum):
     DELETED = 2
     """It has one version, which is a tombstone. Or the row is empty."""
     UNCERTAIN = 3
-    """It expires, has siblings, or is an atomic key that is held or was deleted. Only its reader
-    can tell whether the key exists."""
+    """The head does not show whether the key exists. That is so if the record expires or has
+    siblings, and for an atomic key that a transaction holds or that was deleted."""
 
 
-NO_ROW, LIVE, DELETED, UNCERTAIN = Existence  # which are quicker to find than attributes
+NO_ROW, LIVE, DELETED, UNCERTAIN = Existence  # globals are quicker than attributes
 
 
 def encode(state: KeyState) -> bytes:
@@ -171,7 +171,8 @@ def encode_over(
         fields = (RECORD_VERSION, 0, 1, 1, actor, time, actor, time, flags, expires_ms, length)
         return _PLAIN.pack(*fields) + value
     if held[2:5] != _SINGLE:
-        # The entries of the siblings may be below the floor, and go with them.
+        # The context entries of the replaced siblings may be below the floor. ``update`` drops such
+        # entries together with the siblings.
         new = Version(Dot(actor, time), value, tombstone, expires_ms)
         return encode(update(KeyState((), context_of(held)), None, new))
     context = held[_CONTEXTS[held[5]]]
@@ -264,8 +265,9 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     """Recognize the usual replicated write, which can be stored without a merge.
 
     That is one new value or tombstone, by another actor than ``own``, written directly over
-    ``held``: the result of ``encode_over`` or ``with_later_dot``. Such a record is valid, and is
-    its own merge with ``held``. Returns its time; 0 for any other bytes, and for a long context.
+    ``held``: the result of ``encode_over`` or ``with_later_dot``. Such a record is valid, and
+    merging it with ``held`` would return it unchanged. Returns the time of its write; 0 for any
+    other bytes, and for a long context.
 
     For example, ``held`` has the context {a: 3, b: 5}. A version with the dot (b, 8) and the
     context {a: 3, b: 8} is such a write. With {a: 4, b: 8} or {b: 8} it is not, and needs the
@@ -288,7 +290,8 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     # Any other actors have to come from ``held``. ``held[4]`` is set if that has over 255 of them.
     if not held or held[4]:
         return 0
-    # The context has to be the known one, with the dot in the place of its actor's entry.
+    # The record's context has to equal the context of ``held``, with the dot in the place of its
+    # actor's entry.
     known = held[_CONTEXTS[held[5]]]
     (before, found, after) = context.partition(dot)
     old = known[len(before) : len(known) - len(after)]
@@ -302,8 +305,9 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
 
 
 def _time_beside(record: bytes, held: bytes, own: Actor) -> int:
-    """``time_over`` for a record with a few siblings, of which one has got a later dot than it has
-    in ``held``, as the share of a counter does at an increment."""
+    """``time_over`` for a record with a few siblings, of which one has a later dot than in
+    ``held``. An increment of a counter makes such a record, because it rewrites only the sibling of
+    its own actor."""
     _, _, version_count, actor_count = _HEAD.unpack_from(held)
     start = _HEAD.size + _ENTRY.size * actor_count
     ours = dict(_ENTRY.iter_unpack(held[_HEAD.size : start]))
@@ -318,8 +322,9 @@ def _time_beside(record: bytes, held: bytes, own: Actor) -> int:
 
 
 def with_later_dot(record: bytes, actor: Actor, time: int, later: int) -> bytes:
-    """The head of a record after an actor has replaced its version of this time with one of the
-    same length and expiry. Empty unless the record has that version as the actor's last write."""
+    """The head of a record after an actor has replaced its version of this time with a version at
+    the time ``later``, of the same length and expiry. Empty unless the record has that version as
+    the actor's last write."""
     head = head_of(record)
     dot = _ENTRY.pack(actor, time)
     # The dot of a last write is also its actor's entry in the context.
@@ -491,8 +496,8 @@ def decode_context(data: bytes) -> Context:
 
 
 def head_of(record: bytes) -> bytes:
-    """The record without its values. ``digest`` and ``is_passing`` give the same results for
-    both."""
+    """The record without its values. ``digest`` and ``is_passing`` give the same results for the
+    head as for the whole record."""
     if record[2:5] == _SINGLE:
         return record[_HEADS[record[5]]]
     _, _, version_count, actor_count = _HEAD.unpack_from(record)
@@ -514,8 +519,8 @@ def head_bytes(start: bytes) -> int:
 
 
 def size_of(head: bytes) -> int:
-    """The length of a whole record, from what a read of its head has returned. That is the whole
-    record, or for a large one only its first ``ROW_HEAD_BYTES``."""
+    """The length of a whole record, computed from what a read of its head has returned. Such a read
+    returns a small record whole, and of a large record only the first ``ROW_HEAD_BYTES``."""
     if len(head) != limits.ROW_HEAD_BYTES:
         return len(head)
     values_at, versions = version_heads(head)
@@ -575,7 +580,8 @@ def digest(record: bytes | None) -> int:
 
 
 def digests(found: Iterable[bytes | None]) -> list[int]:
-    """The ``digest`` of each of these records. Both sides of each read come here."""
+    """The ``digest`` of each of these records. The coordinator and the replicas call this for each
+    read."""
     made = []
     for record in found:
         if record and record[2:5] == _SINGLE:
@@ -614,8 +620,8 @@ def _is_lasting(record: bytes) -> bool:
 
 
 def _may_differ_in_expiry(held: bytes, incoming: bytes) -> bool:
-    """Whether both records have the same write, and it may expire. A write without an expiry in one
-    copy has none in any copy."""
+    """Whether both records have the same write, and it may expire. If a write has no expiry in one
+    record, it has none in any record."""
     if _is_lasting(held) or _is_lasting(incoming):
         return False
     return not set(dots_of(held)).isdisjoint(dots_of(incoming))
@@ -645,8 +651,9 @@ def join_checked(held: bytes | None, ours: Context, incoming: bytes, theirs: Con
 
     A state whose context covers a write also covers all that the write replaced, and has dropped
     it. So if one context covers the other, the state with the greater context is the result, and no
-    record is decoded. A property test compares this with ``join``. Only the expiry of a write that
-    both states have may be later in the other one.
+    record is decoded. A property test compares this with ``join``. There is one exception: a write
+    that both states have may expire later in the state with the smaller context. Such records are
+    decoded and merged.
     """
     if not held:
         return incoming

@@ -11,10 +11,10 @@ usually has the time at which the request began), so that a retry is applied onl
               | content
 
 The list is bounded, so old requests are *crowded out* of it. ``crowded_ms`` is the latest time at
-which such a request began. With each token go the version that its request made, and a *number*:
-the result of an increment, which a retry returns again. A *version* is a time of the hybrid clock.
-Ballots compare as bytes. ``content`` is a byte for its kind and then the value, or nothing if the
-key has none.
+which a dropped request began. Each token is stored with the version that its request made, and a
+*number*: the result of an increment, which a retry returns again. A *version* is a time of the
+hybrid clock. Ballots compare as bytes. ``content`` is a byte for its kind and then the value, or
+nothing if the key has none.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ class Register(NamedTuple):
 
     Attributes:
         ballot: the Paxos ballot under which this register was written.
-        version: of the value, or of the delete: a time of the hybrid clock. It does not change when
-            another coordinator writes the same again.
+        version: the version of the value, or of the delete: a time of the hybrid clock. It does not
+            change when another coordinator writes the same content again.
         expires_ms: 0 for never.
         crowded_ms: no request that was crowded out of ``applied`` began later than this. So a later
             request that is not listed was certainly not applied.
@@ -68,7 +68,7 @@ class Register(NamedTuple):
 
     def outcome_of(self, token: bytes) -> tuple[int, int] | None:
         """The version that the request with this token made, and the number that was its result;
-        None if it is not among the last ones."""
+        None if the request is not in ``applied``."""
         if token not in self.applied:
             return None
         at = self.applied.find(token)
@@ -80,17 +80,17 @@ class Register(NamedTuple):
         return version, number
 
     def remembers(self, version: int) -> bool:
-        """Whether the request that made this version is among the last ones."""
+        """Whether the request that made this version is still in ``applied``."""
         return any(made == version for _, made, _ in _APPLIED.iter_unpack(self.applied))
 
     def highest_version(self) -> int:
-        """The version of the value, or a later one that a transaction has made when it held the key
-        and left the value unchanged."""
+        """The version of the value, or a later version that a transaction has made when it held the
+        key and left the value unchanged."""
         versions: list[int] = [made for _, made, _ in _APPLIED.iter_unpack(self.applied)]
         return max([self.version, *versions])
 
     def youngest_ms(self) -> int:
-        """No request that was applied to the key began later than this."""
+        """An upper bound of the times at which the requests that were applied to the key began."""
         remembered = _APPLIED.iter_unpack(self.applied)
         return max([self.crowded_ms, *(_began_ms(token, made) for token, made, _ in remembered)])
 
@@ -146,8 +146,9 @@ def is_emptied(value: bytes) -> bool:
 
 
 def latest(record: bytes) -> Register | None:
-    """The register with the highest ballot in a record, and among those the newest; None if there
-    is none. Its siblings are left from proposals that were not chosen."""
+    """The register with the highest ballot in a record; None if the record has no register. Of
+    several registers with that ballot, the newest is returned. The other siblings are left from
+    proposals that were not chosen."""
     value = records.only_value(record)
     if value is not None:
         try:

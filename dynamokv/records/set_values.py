@@ -2,7 +2,7 @@
 write only removes items.
 
 Sets and ordinary values share their keys, and a write of one kind must not replace the other kind.
-``api/sets/stored.py`` writes them, and ``docs/formats/value.md`` has the layout.
+``api/sets/stored.py`` writes the sets, and ``docs/formats/value.md`` has the layout.
 """
 
 from __future__ import annotations
@@ -17,17 +17,18 @@ SET_HEADER: Final = bytes.fromhex("db5e7c41d2a9306b03")
 
 SHAPE, SMALL_SHAPE = slice(2, 6), b"\0\1\0\x09"
 """``record[SHAPE] <= SMALL_SHAPE`` says that a record has one version and at most 9 actors. Its
-first ``ROW_HEAD_BYTES`` then include the header of a set. Every put makes this test, so it is
-written out to save a call."""
+first ``ROW_HEAD_BYTES`` then include the header of a set. Every put makes this test, so callers use
+the expression in place of a function, to save a call."""
 
 _NEW_ADD: Final = re.compile(rb"\x84\x48.{8}\x40\x00", re.DOTALL)
-"""The CBOR that begins an add which this write makes: a list of four (0x84), an id of 8 bytes
-(0x48), and then an empty actor (0x40) and the time 0, because the add has no dot yet."""
+"""A stored set has an *add* for each time that an item was added. This pattern matches the CBOR at
+the start of an add that the present write makes: a list of four (0x84), an id of 8 bytes (0x48),
+and then an empty actor (0x40) and the time 0, because the add has no dot yet."""
 
 
 def is_removal(value: bytes) -> bool:
-    """Whether a value is a set whose write adds no item. An item that looks like a new add makes
-    the answer False."""
+    """Whether a value is a set whose write adds no item. The answer is also False if the bytes of
+    an item happen to match ``_NEW_ADD``."""
     return value.startswith(SET_HEADER) and _NEW_ADD.search(value) is None
 
 
