@@ -3,13 +3,13 @@
 A *move* gives one partition other owners, which first have to copy it.
 
 If all planned moves began at once, members could run out of space, and most partitions would lose
-their local reads at the same time. So the leader passes every plan through ``admit``, whatever has
-caused it: a join, a leave, a removal, the hand-over of a stopping member, regrouping
+their local reads at the same time. So the ring's leader passes every plan through ``admit``,
+whatever has caused it: a join, a leave, a removal, the hand-over of a stopping member, regrouping
 (``copysets.py``), or a change of ``n``.
 
-``planned`` maps partitions to their next owners (``following``). ``presence`` says which members
-are ``up``, have a ``full`` disk, or are ``exiting`` (about to stop permanently). The ``ledger``
-tracks their room.
+In the functions, ``planned`` maps each partition to its next owners, which are called
+``following``. ``presence`` says which members are ``up``, have a ``full`` disk, or are ``exiting``
+(about to stop permanently). The ``ledger`` tracks how much room each member has.
 
 Rules:
     - A move begins only if each new owner has room for it (``room.py``). So a change goes in steps
@@ -18,13 +18,15 @@ Rules:
       The ring is then planned as if each member's weight were its capacity, so that full members
       hand other partitions to the members that have room. Otherwise a leave would wait for ever,
       although all data fits.
-    - A copy is *extra* if its partition keeps ``safe_n`` owners (``n``, up to three) without it.
-      Few partitions get extra copies at a time, because a partition that moves has no local reads.
+    - A copy is *extra* if its partition keeps ``safe_n`` owners without it. ``safe_n`` is the
+      smaller of ``n`` and three. Few partitions get extra copies at a time, because a partition
+      that moves has no local reads.
     - A move *hangs* if a new owner is down or full, or if too few of the present owners work for
-      the partition to be copied. Such a move does not count against the limit on extra copies, or
-      it would block all other moves.
-    - Each member that is to get extra copies is always getting one, even beyond that limit. A
-      newcomer to which nothing moves would conclude that its join has ended.
+      the partition to be copied. Such a move does not count against the limit on extra copies,
+      because it would otherwise block all other moves.
+    - Each member that is to get extra copies always has at least one such move under way, even
+      beyond that limit. Otherwise a newcomer to which nothing moves would conclude that its join
+      has ended.
     - A move is never slowed if it replaces an owner that is lost, or about to stop.
 """
 
@@ -43,7 +45,8 @@ from dynamokv.ring.stepwise import Stepwise
 from dynamokv.types import NodeId
 
 EXTRA_SHARE: Final = 1 / 8
-"""The share of all partitions that get extra copies at a time. Each step takes two records."""
+"""The share of all partitions that get extra copies at a time. Each such step takes two ring
+records: one begins the moves, and one ends them."""
 
 
 def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> Stepwise[Moves]:
@@ -61,8 +64,8 @@ def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> 
 
 
 def needed(record: RingRecord, planned: Moves) -> list[int]:
-    """The partitions that have more staying owners after these moves. The other moves only
-    rebalance."""
+    """The partitions to which these moves add a missing copy: afterwards they have more owners that
+    stay in the ring. The other moves only rebalance."""
     staying = ids_in_state(record.members, MemberState.UP)
     return [
         partition
@@ -91,7 +94,8 @@ def admit(
 
 
 class _ExtraCopies:
-    """The moves that make extra copies, and do not hang."""
+    """Limits the number of partitions that get extra copies at a time. It counts only the moves
+    that do not hang."""
 
     def __init__(self, record: RingRecord, presence: Presence, share: float) -> None:
         self._partitions_max = ceil(record.partitions * share)
@@ -109,8 +113,8 @@ class _ExtraCopies:
         if not (takers := self._extra_takers(partition, following)):
             return True
         has_place = len(self._partitions) < self._partitions_max
-        # The move may begin within the limit, or if it counts already, or if one of its new owners
-        # is getting no extra copy so far.
+        # The move may begin within the limit, or if its partition is counted already, or if one of
+        # its new owners is getting no extra copy so far.
         is_due = has_place or partition in self._partitions or not takers <= self._takers
         return is_due and not self._hangs(partition, takers)
 

@@ -9,14 +9,15 @@ data. The planner calls ``gather`` for each round, ``gather_at_once`` for a new 
 ``gather_resized`` when n has changed.
 
 All three change an ``OwnerTable``, in which members are indices. It is *repaired* if each partition
-has its ``replicas`` owners in the right zones, and *balanced* if the loads are even too. Its
-``shares`` are the members' fair numbers of copies, in fixed point: ``COPY`` stands for one.
+has its ``replicas`` owners in the right zones, and *balanced* if the loads are even too. The
+table's ``shares`` are the members' fair numbers of copies, in fixed point: ``COPY`` stands for one
+copy.
 
-The sets are chosen greedily, the largest present one first. Each gets as many partitions as its
-members have room for, provided that the other partitions can still be placed. After each such set,
-either some member has all its copies, or some member or zone has to be in all further sets. So
-there are no more sets than members. Members of equal weight form disjoint *teams* of n, and the
-last team takes in the members that are left over.
+The sets are chosen greedily, beginning with the present set that has the most partitions. Each set
+gets as many partitions as its members have room for, provided that the other partitions can still
+be placed. After each such set, either some member has all its copies, or some member or zone has to
+be in all further sets. So there are no more sets than members. Members of equal weight form
+disjoint *teams* of n, and the last team takes in the members that are left over.
 
 For example, five members A to E own ten partitions with n = 2. So each is *due* four copies::
 
@@ -25,18 +26,20 @@ For example, five members A to E own ten partitions with n = 2. So each is *due*
     after       AB  AB  AB  AB  CD  CE  CD  CE  DE  DE     4 sets
 
 1. ``_sizes`` begins with the largest sets, AB and DE. AB gets four partitions, which fills A and B.
-   DE gets only two of the other six, because C is due a copy in four. C shares those with D and E,
-   two each. So the teams are AB and CDE.
+   DE gets only two of the other six, because C needs a copy in four of them. C shares two of these
+   four with D, and two with E. So the teams are AB and CDE.
 2. ``_assigned`` leaves six partitions as they are. Each of the other four keeps one owner.
 3. ``_pays`` finds that halving the number of sets is worth these moves. They move 4 of the 20
    copies, which is few enough for one round.
 
 Rules:
     - The few sets that a join or removal adds are left alone, unless gathering them yields disjoint
-      teams or moves at most one member's share. Regrouping after each change would triple its cost,
-      whereas n newcomers in a row form a team almost by themselves.
-    - Each *round* ends in a balanced table. So no ordinary plan undoes it.
-    - Each round adds to the pairs of partitions with the same owners. So regrouping ends.
+      teams or moves at most one member's share. Regrouping after each join or removal would triple
+      the cost of that change, whereas n newcomers in a row form a team almost by themselves.
+    - Each *round* ends in a balanced table. So no ordinary plan, which only evens out the loads,
+      undoes the round.
+    - Each round raises the number of pairs of partitions that have the same owners. That number is
+      bounded, so regrouping ends.
 
 Sources: Cidon et al., "Copysets" (USENIX ATC 2013). The choice of sets is the greedy decomposition
 in the proof of the Birkhoff-von Neumann theorem.
@@ -63,9 +66,9 @@ than this is not worth any move."""
 
 GAIN_POSTPONED: Final = 6
 SHARES_POSTPONED: Final = 6
-"""Regrouping is postponed only if the gain is below the first number, and the data to move, counted
-in members' shares, is below the second. One join or removal leaves a gain of about four, and up to
-three shares."""
+"""Regrouping is postponed only if the gain is below ``GAIN_POSTPONED``, and the data to move is
+below ``SHARES_POSTPONED`` times the share of an average member. After one join or removal,
+regrouping would have a gain of about four, and move up to three shares."""
 
 
 def gather_at_once(table: OwnerTable) -> None:
@@ -73,7 +76,7 @@ def gather_at_once(table: OwnerTable) -> None:
 
     Consecutive partitions get different sets, in rotation. So a listing, which goes through the
     partitions in order, asks all members from its start. And regions of the same size rotate in
-    step, so they have as few sets together as each has alone.
+    step, so the whole ring has no more sets than each region has alone.
     """
     present = table.copysets()
     sizes = _sizes(table, present)
@@ -85,8 +88,8 @@ def gather_at_once(table: OwnerTable) -> None:
 def gather_resized(table: OwnerTable, held: Sequence[Sequence[int]]) -> None:
     """Gather a balanced table whose partitions gain or lose owners, so that teams merge or split.
 
-    The table stays as it is if that would take more copying, beyond one copy for each member, which
-    the rounding of shares may cost.
+    The table stays as it is if gathering would need more copying than the table's present plan. One
+    further copy for each member is allowed, because the rounding of shares may cost that much.
 
     Args:
         held: partition -> the members that hold it before any move.
@@ -131,7 +134,8 @@ def _copied(present: Sequence[Copyset], target: Sequence[Copyset]) -> int:
 
 
 def _pays(present: Set[Copyset], target: Set[Copyset], *, shares_moved: Fraction) -> bool:
-    """Whether the target is worth its moves, given as a multiple of the mean member's share."""
+    """Whether the target is worth its moves. ``shares_moved`` is the data that would move, as a
+    multiple of the average member's share."""
     if sum(map(len, target)) == len(set(chain(*target))):  # The sets are disjoint.
         return True
     gain = Fraction(len(present), len(target))
@@ -145,17 +149,18 @@ def _pairs_together(sets: Iterable[Copyset]) -> int:
 
 
 def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
-    """Set -> the number of its partitions.
+    """Choose the sets of owners, and the number of partitions that each set gets.
 
-    Shares have to be rounded to whole copies. If those of one team were rounded differently, the
-    surplus copies of some members would need sets of their own. So a first draft finds the teams.
-    Then whole teams are rounded up, and the remaining copies go to the last team.
+    Shares have to be rounded to whole copies. If the shares within one team were rounded
+    differently, the surplus copies of some members would need sets of their own. So a first draft
+    finds the teams. Then whole teams are rounded up, and the remaining copies go to the last team.
     """
     known = _largest_first(Counter([it for it in present if len(it) == table.replicas]))
     loads = Counter(chain(*table.copysets()))
     draft = _largest_first(Unplaced(present, table.zones, loads).divide(known))
     order = deque(dict.fromkeys(chain(*draft, range(len(table.shares)))))
-    # The first members are rounded up. Put the last ones first, one for each odd copy.
+    # ``rounded_shares`` rounds up the first members in the order. Some spare copies may be too few
+    # to round up a whole team. For each of these, move a member from the end to the front.
     order.rotate(-sum([share // COPY for share in table.shares]) % table.replicas)
     return Unplaced(present, table.zones, table.rounded_shares(order)).divide(draft + known)
 
@@ -167,8 +172,9 @@ def _largest_first(sizes: Counter[Copyset]) -> list[Copyset]:
 class Unplaced:
     """The partitions that have no set yet, and the copies that members and zones have yet to get.
 
-    They can be placed as long as no member is due more copies than there are partitions, and each
-    set gives each zone its due copies per partition, rounded down or up.
+    A member or zone is *due* the copies that it has yet to get. The remaining partitions can be
+    placed as long as two things hold. No member is due more copies than there are partitions left.
+    And each chosen set gives each zone the zone's due copies per partition, rounded down or up.
 
     Args:
         present: partition -> its present owners. Members are indices.
@@ -185,7 +191,8 @@ class Unplaced:
         self._sets_of = _by_member(present)
 
     def divide(self, preferred: Iterable[Copyset]) -> Counter[Copyset]:
-        """Set -> the number of its partitions. The preferred sets are tried before new ones."""
+        """Divide the partitions among sets of owners, and return how many each set gets. The
+        preferred sets are tried before new ones."""
         sizes = Counter[Copyset]()
         for owners in preferred:
             if size := self._place(owners):
@@ -214,18 +221,20 @@ class Unplaced:
         return size
 
     def _room(self, due: Counter[int], copies: Counter[int]) -> int:
-        """How many partitions can have these numbers of copies, by member or by zone.
+        """How many partitions a set can get. ``copies`` says how many copies of a partition the set
+        gives to each *holder*, which is either a member or a zone.
 
-        A holder's *gap* is how far it would miss its due if all partitions had these numbers. Each
-        partition that is left for other sets can close every gap by one copy.
+        A holder's *gap* is how far it would miss its due copies if this set got all partitions.
+        Each partition that is left for other sets can close every gap by one copy.
         """
         gap = max([abs(due[holder] - count * self._partitions) for holder, count in copies.items()])
-        if gap < max(due.values()):  # Otherwise no other holder is a limit, which saves the search.
+        if gap < max(due.values()):  # Only then can a holder outside the set have a larger gap.
             gap = max([gap, *[count for holder, count in due.items() if holder not in copies]])
         return max(0, self._partitions - gap)
 
     def _new_set(self) -> Copyset:
-        """A set that has room, of members that share many partitions already."""
+        """A new set that can get a partition. It prefers members that already share many
+        partitions."""
         # A member that is due a copy of every partition has to be in the set.
         owners = [member for member, due in self._due.items() if due == self._partitions]
         while len(owners) < self._replicas:
@@ -234,8 +243,8 @@ class Unplaced:
             for member in owners:
                 lacking[self._zones[member]] -= self._partitions
                 shared.update(chain(*self._sets_of[member]))
-            # So does a member of each zone that lacks a copy of every partition. Otherwise any zone
-            # that lacks a copy will do.
+            # If a zone still lacks a copy of every partition, the next member has to come from such
+            # a zone. Otherwise any zone that lacks a copy will do.
             needed = self._partitions if max(lacking.values()) >= self._partitions else 1
             able = [m for m in self._due if lacking[self._zones[m]] >= needed and m not in owners]
             owners.append(max(able, key=lambda member: (shared.get(member, 0), self._due[member])))
@@ -251,7 +260,7 @@ def _by_member(sets: Iterable[Copyset]) -> defaultdict[int, list[Copyset]]:
 
 
 def _assigned(present: Sequence[Copyset], sizes: Counter[Copyset]) -> list[Copyset]:
-    """A set for each partition. Those that can keep the most owners choose first."""
+    """A set for each partition. The partitions that can keep the most owners choose first."""
     sets_of = _by_member(sizes)
     # The number of owners that would stay -> partition -> the sets that keep that number of owners.
     fitting: defaultdict[int, dict[int, list[Copyset]]] = defaultdict(dict)

@@ -3,9 +3,10 @@
 These functions only word advice for error texts, such as "...; or add members in the same zone".
 
 Rules:
-    - More members help only if the region has ``n`` already. Otherwise a newcomer gets a further
-      copy of everything, and frees nothing.
-    - Copies are spread over regions and zones first. So a newcomer elsewhere may take nothing.
+    - More members help only if the region already has ``n`` members. Otherwise a newcomer gets a
+      further copy of everything, and frees nothing.
+    - Copies are spread over regions and zones first. So a newcomer in another region or zone may
+      take nothing from the full member.
     - A lower ``n`` is advised only if it drops copies beyond the third. Fewer than three would cost
       safety.
 """
@@ -26,7 +27,8 @@ def with_cure(text: str, record: RingRecord | None, node_id: NodeId) -> str:
         return text
     home = home_of(record, node_id)  # its region
     # ``placed_n`` is the number of copies that the region keeps, which may be less than ``n``.
-    # ``takers_of`` are its members that stay, except those in memory in a ring with disks.
+    # ``takers_of`` are the region's members that stay. In a ring with disks, it leaves out the
+    # members that keep their data in memory.
     cure = ring_cure(
         record.n,
         copies=placed_n(home),

@@ -1,22 +1,24 @@
-"""Decides how many of its ``n`` copies a region really keeps. Those beyond the third are *extra*.
+"""Decides how many of its ``n`` copies a region really keeps. Copies beyond the third are *extra*.
 
 A quorum is a majority of all owners. So a further copy raises the quorum, and can make a ring less
 safe. Such a copy is left out: the planner gets ``placed_n`` in place of ``n``.
 
 For example, take zones of 2, 1 and 1 members. With three copies, one in each zone, any zone may
-fail. With n=4, the large zone would have two copies, and the other two would be no majority. So
-only three are placed. A number of copies *outlives* a zone if a majority is left without it.
+fail. With n=4, the large zone would have two copies, and after its loss the other two copies would
+be no majority. So only three copies are placed. A number of copies *outlives* a zone if a majority
+of them is left after the loss of that zone.
 
 Rules:
     - A visitor (a member in memory, in a ring with disks) gets no extra copy. Visitors could
       otherwise be a majority, and acknowledge a write that no disk has.
     - No extra copy gives one zone half of the owners, if three copies would outlive every zone.
-      With two zones, no extra copy gives the lighter one half of the owners, if three copies would
-      outlive that zone.
-    - No region has more extra copies than the first. If two regions are cut off from each other,
-      the first one keeps the quorum (``regions.py``). It could not if the other had more owners.
+      With two zones, no extra copy gives half of the owners to the zone with the lower total
+      weight, if three copies would outlive that zone.
+    - No region has more extra copies than the first region. If two regions are cut off from each
+      other, the first region keeps the quorum (``regions.py``). It could not do so if the other
+      region had more owners.
     - Existing copies that break these rules are dropped only if the ring then survives as many
-      crashes as before. Any other trade is for the operator to choose.
+      crashes as before. Otherwise the operator has to choose between the two risks.
 """
 
 from __future__ import annotations
@@ -30,7 +32,8 @@ from dynamokv.ring.zones import odd, safe_counts
 
 
 def placed_n(region: Region) -> int:
-    """The owners that each partition is to have, if the region has enough members for three."""
+    """The number of owners that each partition is to have in this region. The result can exceed the
+    number of members if the region has fewer than three."""
     if region.n <= limits.SAFE_COPIES:
         return region.n
     takers = takers_of(region)
@@ -38,14 +41,15 @@ def placed_n(region: Region) -> int:
     # The most copies that a partition has now.
     present = max([len(ids.intersection(owners)) for owners in set(region.owners)])
     most = min(_allowed_by_first(region), len(takers))
-    # Present copies are kept, but an even number survives no more crashes than one less. So
-    # ``odd`` rounds down to an odd number.
+    # Present copies are kept, but an even number of copies survives no more crashes than the odd
+    # number below it. So ``odd`` rounds down to an odd number.
     kept = odd(min(most, present))
     return max(limits.SAFE_COPIES, kept, _safe_count(takers, most))
 
 
 def _allowed_by_first(region: Region) -> int:
-    """The copies that the first region places; ``n`` if this is the first."""
+    """The number of copies that the ring's first region places; ``n`` if this region is the
+    first."""
     # ``region.first`` has the members of the first region, and is empty in that region itself.
     first = region._replace(members=region.first, first=())
     return placed_n(first) if takers_of(first) else region.n
@@ -97,12 +101,14 @@ def takers_of(region: Region) -> list[RingMember]:
 
 
 def _safe_count(takers: list[RingMember], most: int) -> int:
-    """The most copies that outlive each zone that three copies outlive."""
+    """The largest number of copies, up to ``most``, that is as safe as three: if three copies
+    outlive the loss of a zone, so does this number."""
     zone = _light_zone(takers)
     light = sum([it.zone == zone for it in takers]) if zone else 0
 
     def outlives_light_zone(count: int) -> bool:
-        # That zone gets half of the copies, or more if the other has too few members for the rest.
+        # The light zone gets half of the copies, or more if the other zone has too few members for
+        # the rest.
         left_by_other = count - (len(takers) - light)
         in_light_zone = min(light, max(count // 2, left_by_other))
         return 2 * in_light_zone < count
@@ -112,8 +118,9 @@ def _safe_count(takers: list[RingMember], most: int) -> int:
 
 
 def _light_zone(members: list[RingMember]) -> str:
-    """If there are exactly two zones, each with several members, the one whose weight gives it only
-    one of three copies. Empty if there is no such zone."""
+    """The *light* zone: the zone whose total weight is so low that it gets only one of three
+    copies. It exists only if there are exactly two zones, each with several members. Empty if there
+    is no such zone."""
     sizes = Counter(member.zone for member in members)
     if len(sizes) != 2 or "" in sizes or 1 in sizes.values():
         return ""

@@ -4,8 +4,8 @@ Each check takes the field's name for its error, and raises ``ValueError``.
 
 Rules:
     - Types are exact, because ``bool`` is an ``int`` in Python.
-    - An error message shows the type and the size of a wrong value, never its contents. They may be
-      huge, or the ring's secret in the wrong field.
+    - An error message shows the type and the size of a wrong value, never its contents. The
+      contents may be huge, or may be the ring's secret in the wrong field.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ def check_integer(name: str, value: object, low: int, high: int) -> int:
 
 def check_integers(name: str, values: Sequence[Any], low: int, high: int) -> None:
     """``check_integer`` for many values, of which few differ."""
-    # ``True`` and ``1.0`` would hide behind a 1 in the set.
+    # Check each distinct value once, but only if all are of type ``int``: a set does not
+    # distinguish ``True`` or ``1.0`` from 1.
     for value in set(values) if set(map(type, values)) == {int} else values:
         check_integer(name, value, low, high)
 
@@ -61,7 +62,8 @@ def check_row(name: str, value: object, low: int, high: int) -> Sequence[Any]:
 
 
 def shown(value: object) -> str:
-    """A wrong value without its contents."""
+    """Describe a wrong value for an error message, without the contents of bytes, texts or
+    lists."""
     match value:
         case int() | None:
             return repr(value)

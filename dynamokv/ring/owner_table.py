@@ -36,17 +36,18 @@ Copyset: TypeAlias = tuple[int, ...]
 """The owners of a partition, in ascending order."""
 
 COPY: Final = 1 << 20
-"""One copy of a partition, in the integers that loads are compared in. Fractions are too slow, and
-after rounding errors of floats two members could exchange a partition forever."""
+"""One copy of a partition, as the fixed-point integer in which loads are compared. Fractions are
+too slow, and after rounding errors of floats two members could exchange a partition forever."""
 
 
 class OwnerTable:
     """The owners of all partitions, while they are being corrected. Members are indices.
 
     Args:
-        members: those that may own partitions, 1 or more.
+        members: the members that may own partitions, 1 or more.
         replicas: copies of each partition, from 1 to the number of members.
-        held: partition -> the members that hold it now, each once; at least one partition.
+        held: for each partition, the members that hold it now, each once. There must be at least
+            one partition.
         owning_all: members that have to own every partition, at most ``replicas``.
 
     Attributes:
@@ -125,8 +126,8 @@ class OwnerTable:
                 self._add(partition, member)
 
     def balance(self, leaders: Sequence[int | None]) -> None:
-        """Exchange owners while two members differ by more than one copy from their shares, as far
-        as zones allow.
+        """Exchange owners as long as the excesses of two members differ by more than one copy, as
+        far as zones allow.
 
         Each exchange lowers the sum of the squared excesses, so the search ends.
 
@@ -142,12 +143,14 @@ class OwnerTable:
                 return
 
     def rounded_shares(self, members: Iterable[int]) -> Counter[int]:
-        """Member -> its share in whole copies, by the largest remainders as far as zones allow.
+        """Each member's share in whole copies. The shares with the largest remainders are rounded
+        up, as far as zones allow.
 
         No exchange makes these loads more even, so ``balance`` changes no table that has them.
 
         Args:
-            members: all of them. Of those with equal remainders, the first are rounded up.
+            members: all members. Among members with equal remainders, the earlier ones in this
+                order are rounded up.
         """
         loads = Counter({member: self.shares[member] // COPY for member in members})
         in_zone = Counter([self.zones[member] for member in loads.elements()])
@@ -166,9 +169,11 @@ class OwnerTable:
     def _in_order_of_giving(self, leaders: Sequence[int | None]) -> list[deque[int]]:
         """Member -> its partitions, in the order in which it gives them away.
 
-        The partitions that its team owns go after all others. Only a partition that moves gets
-        another first owner. So within both groups, a partition goes early if its first owner is
-        first in too many partitions, and last if this member is its first owner and should stay so.
+        A member gives away the partitions of its team last. Within the team's partitions, and
+        within the others, the order helps to spread the role of first owner, because only a
+        partition that moves gets another first owner. A partition goes early if its first owner has
+        that role too often. It goes last if this member is its first owner, and does not have that
+        role too often.
         """
         excess = [-(share // self.replicas) for share in self.shares]
         for leader in leaders:
@@ -210,8 +215,8 @@ class OwnerTable:
         return False
 
     def _relay(self, taker: int, above: int) -> bool:
-        """Let ``taker`` take a partition from a middleman, which then takes one from a higher
-        member.
+        """Let ``taker`` take a partition from a middleman, which then takes another partition from
+        a member with an excess of more than ``above``.
 
         Two copies move instead of one. So this is done only if ``taker`` or the highest member is
         off its share by more than one copy, and by more than a tenth of the share.
@@ -225,7 +230,7 @@ class OwnerTable:
                 self._exchange(partition, middle, taker)
                 if self._take(middle, above):
                     return True
-                # The third member has found no partition to take in turn, so undo the exchange.
+                # The middleman has found no partition to take in turn, so undo the exchange.
                 self._gives[taker].pop()
                 self._exchange(partition, taker, middle)
         return False

@@ -9,15 +9,19 @@ Here a partition moves only for a reason, and earlier reasons take priority:
 2. Each member owns its fair share by weight, as far as rule 1 allows (``ring/quotas.py``), within a
    tenth or one partition. Otherwise one member would limit the whole ring.
 3. The fewest copies move. Missing copies go to the members that are furthest below their shares.
-   Then, while two members differ by more than one copy from their shares, the lower one takes a
-   partition from the higher one. So a newcomer gets its share, and little else moves.
-4. A move adds as many owners as copies are missing, and otherwise one. So a request during the move
-   asks at most one member more than usual. Later plans contain the partition's other changes.
+   Then, a member that is further below its share takes a partition from one that is further above
+   its share, as long as the two differ by more than one copy. So a newcomer gets its share, and
+   little else moves.
+4. A move adds one owner for each missing copy. If no copy is missing, it adds one owner at most. So
+   a request during the move asks at most one member more than usual. Later plans contain the
+   partition's other changes.
 5. With ``regroup``, and when nothing else moves, the partitions gather in few sets of owners, in a
    few rounds (``ring/copysets.py``). Such a move may replace several owners at once. A new ring
-   begins with few sets, and a change of n ends with few, if that takes hardly any more copying.
+   begins with few sets. A change of n also ends with few sets, if that takes hardly any more
+   copying.
 6. A partition with more than n owners first drops the surplus, in a move that copies nothing and so
-   needs no room. Owners that are down go first, or it could be left with a bare quorum.
+   needs no room. Owners that are down go first. Otherwise the partition could be left with no more
+   running owners than a quorum needs.
 
 The planner first finds the final owners in an ``OwnerTable``, whose members are indices: ``repair``
 sees to the number of copies and to rule 1, ``balance`` to rules 2 and 3, and the ``gather``
@@ -27,8 +31,8 @@ its passes, so that the event loop can go on, and ``plan`` is the same without t
 Further rules:
     - The result depends on the arguments only: members are sorted by id, and no set is iterated.
     - A lost or unknown owner holds no copy. A leaving owner holds one until it is replaced.
-    - A replacement inherits the partitions of its predecessor. If it also has the zone and weight,
-      nothing else moves.
+    - A replacement inherits the partitions of its predecessor. If it also has the same zone and
+      weight, nothing else moves.
     - The first owner of a partition coordinates the writes that others forward. To spread that
       work, every member is the first owner of the same fraction of its partitions. Only a move
       changes the first owner, so these fractions drift apart after changes of weights and zones.
@@ -70,12 +74,12 @@ class PlannedMember(NamedTuple):
         zone: failure domain; "" if the member shares none with others.
         weight: relative share of the data, 1 or more.
         state: see ``PlannedState``.
-        replaces: the member whose partitions it inherits, unless they still have an owner that is
-            ``UP``. The predecessor need not be among the members any more.
+        replaces: its predecessor, whose partitions it inherits unless the predecessor is itself
+            ``UP`` and may own them. The predecessor need not be among the members any more.
         visitor: a member in memory, in a ring that was founded with data directories. It owns
             partitions only while fewer than n other members are ``UP``. Those other members then
             own every partition, so that no data depends on visitors alone.
-        down: it cannot take writes at the moment. Only rule 6 asks.
+        down: it cannot take writes at the moment. This matters only for rule 6.
     """
 
     node_id: NodeId
@@ -105,18 +109,18 @@ def plan_in_steps(
 ) -> Stepwise[list[Move]]:
     """The next moves towards the rules above; none if the ring meets them, or no member is ``UP``.
 
-    Plan again when the moves are done or the members have changed: what ``moves_max`` and rule 4
-    held back then follows.
+    Plan again when the moves are done or the members have changed. The next plan then has the moves
+    that ``moves_max`` and rule 4 held back.
 
     Args:
         members: in any order.
         owners: the owners of each partition, () in a new ring. For a partition that is moving, give
-            its next owners: they count already.
+            its next owners, because the plan assumes that the move ends.
         n: copies of each partition, if there are enough members.
         moves_max: the greatest number of moves to return.
         moving: partitions that cannot start another move yet, best as a set.
-        regroup: whether rule 5 applies. A round has to begin as a whole, or the loads would be
-            uneven. So it is left out if it has more than ``moves_max`` moves.
+        regroup: whether rule 5 applies. A round's moves have to begin together, or the loads would
+            be uneven. So a round with more than ``moves_max`` moves is left out.
 
     Returns:
         At most one move for each partition. Those with the most copies missing come first, then
@@ -254,7 +258,8 @@ def _next_owners(
     kept = [owner for owner in alive if owner in target]
     added = [owner for owner in target if owner not in alive]
     following = kept + added[: max(1, len(target) - len(alive))]
-    # Of those that have to go, the ones in zones without another copy go last.
+    # Some owners that are not in the target stay until a later move. Prefer to keep those whose
+    # zone has no other copy.
     zones = [known[owner].zone for owner in following if known[owner].zone]
     others = [owner for owner in alive if owner not in target]
     others.sort(key=lambda owner: known[owner].zone in zones)
@@ -278,6 +283,8 @@ def _with_coordinators(
     for partition, present in enumerate(owners):
         for first in following.get(partition, present)[:1]:
             excess[first] += COPY
+    # For each moving partition, put first the owner that is furthest below its fair number of first
+    # places. Repeat until no such exchange makes these numbers more even.
     changed = True
     while changed:
         changed = False

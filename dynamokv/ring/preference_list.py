@@ -17,7 +17,8 @@ from dynamokv.types import NodeId
 
 
 def fallback_order(members: Iterable[NodeId], owners: tuple[NodeId, ...]) -> list[NodeId]:
-    """Those members that take no writes of a key with these owners, the first stand-in first."""
+    """The members that are neither owners nor next owners, in the order in which they stand in for
+    these owners."""
     replicas = replicas_of(owners)
     seed = xxh3_64_intdigest(b"".join(sorted(owners)))
     others = [member for member in members if member not in replicas]

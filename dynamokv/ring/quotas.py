@@ -7,8 +7,8 @@ Rules:
       zone costs as few copies as possible.
     - Within that, shares are proportional to weight. No member owns a partition twice.
     - A member owns at most ``LOAD_FACTOR`` times its fair share, or the share rounded up if that is
-      more. The rounding leaves room for the remainder. A zone's bound is the sum of its members'
-      bounds.
+      more. Without the rounding, the bounds might add up to fewer copies than have to be placed. A
+      zone's bound is the sum of its members' bounds.
     - Shares are exact fractions. If two machines rounded a share differently, they would place data
       differently.
 
@@ -48,7 +48,8 @@ class Zone(NamedTuple):
     Attributes:
         base: copies of each partition that the zone always holds.
         extra: number of partitions of which it may hold one more copy.
-        bounds: member, as an index into the members given to ``zones_of`` -> partitions it may own.
+        bounds: for each member, the most partitions that it may own. A member is an index into the
+            members given to ``zones_of``.
         shares: member -> its fair share of partitions.
     """
 
@@ -72,10 +73,10 @@ def zones_of(
         replicas: copies of each partition, 1 or more.
         partitions: 1 or more.
         owning_all: members, as indices, that own every partition whatever their weight and zone; at
-            most ``replicas``. The other copies are spread around theirs.
+            most ``replicas``. Their copies count for their zones when the other copies are spread.
 
-    The bounds can always be met: fractions of partitions meet them exactly at the fair shares. A
-    bipartite graph with a fractional flow under integer bounds also has an integer flow.
+    The bounds can always be met. If partitions could be split, the fair shares would meet them. And
+    a bipartite graph that has a fractional flow under integer bounds also has an integer flow.
     """
     # A zone is keyed by text and a member without a zone by its index, so the keys never collide.
     grouped: dict[str | int, list[int]] = {}
@@ -97,7 +98,7 @@ def zones_of(
     )
     planned = []
     for zone, base, each, zone_share in zip(zones, bases, weights, zone_shares, strict=True):
-        shares = [zone_share]  # Of its only member: most zones of a large ring have one.
+        shares = [zone_share]  # Most zones of a large ring have only one member.
         if len(zone) > 1:
             lows = [partitions * (index in owning_all) for index in zone]
             shares = fair_shares(zone_share, each, lows, [partitions] * len(zone))
@@ -156,6 +157,6 @@ def _level(sizes: Sequence[int], fixed: Sequence[int], replicas: int) -> int:
 
 
 def _copies(sizes: Sequence[int], fixed: Sequence[int], level: int) -> list[int]:
-    """Copies of each partition in each zone at this level: at least its fixed ones, at most one for
-    each member."""
+    """For each zone, its copies of each partition: ``level``, but at least one for each of its
+    ``fixed`` members (which own every partition), and at most one for each of its members."""
     return [min(size, max(low, level)) for size, low in zip(sizes, fixed, strict=True)]

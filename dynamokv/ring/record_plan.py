@@ -4,9 +4,9 @@ The planner (``planner.py``) takes a plain list of members and owners, and knows
 functions translate the record for it, one region at a time, and join the results into ``Moves``.
 A ``Stepwise`` function is a generator that pauses now and then; ``at_once`` runs it to its end.
 
-A *visitor* is a member without a data directory, in a ring that was founded with them. It forgets
-everything when it stops, so it never votes, and owns data only where members with disks are too
-few. The others are *residents*.
+A *visitor* is a member without a data directory, in a ring that was founded with data directories.
+It forgets everything when it stops, so it never votes, and owns data only where members with disks
+are too few. The other members are *residents*.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ def voters_of(record: RingRecord) -> list[NodeId]:
 
 
 def due_regions(record: RingRecord, up: Set[NodeId]) -> list[str]:
-    """The regions that can begin to own data, because ``n`` of their members are there. The copies
-    of a key are limited in total. A region that fits under that limit only because ``n`` was
-    lowered waits until the surplus copies are dropped."""
+    """The regions that can begin to own data, because ``n`` of their members are up. There is a
+    limit on the copies of a key in all regions together. A region that fits under that limit only
+    because ``n`` was lowered waits until the surplus copies are dropped."""
     able = up & set(residents_of(record))
     counts = Counter(
         member.region
@@ -69,8 +69,8 @@ def in_each_region(
 ) -> Stepwise[Moves]:
     """The moves of the whole ring, given the plan that each region makes for its own copies.
 
-    A region without a member that stays gives up its copies. If a partition is moving in another
-    region, a region that has all its copies of that partition waits for the move to end. Changing
+    A region without a member that stays gives up its copies. While a partition is moving in one
+    region, another region that lacks no copy of it waits for that move to end, because a change of
     the next owners would make the move begin again.
     """
     if not record.regions:
@@ -82,7 +82,8 @@ def in_each_region(
             (yield from plan(region)) if staying else dict.fromkeys(range(record.partitions), ())
         )
         wanted = placed_n(region)  # the copies that each partition is to have here
-        # Keep a move unless only another region moves the partition, and this one lacks no copy.
+        # Drop a planned move if the partition is moving in another region only, and this region
+        # lacks no copy of it.
         plans[name] = {
             partition: following
             for partition, following in planned.items()
@@ -113,10 +114,11 @@ def plan_region(
     regroup: bool = False,
 ) -> Stepwise[Moves]:
     """The planner's moves within a region. A member that owns nothing yet gets partitions only
-    while it can be reached. A visitor that owns nothing gets none if three residents stay, even if
-    those are down or full. ``states`` overrides the members' states in the record."""
+    while it can be reached. A visitor that owns nothing gets no partitions if at least three
+    residents stay, even if those residents are down or full. ``states`` overrides the members'
+    states in the record."""
     owning = {owner for owners in region.owners for owner in owners}
-    # ``takers_of`` are the residents that stay. ``welcome`` are those that may get a first
+    # ``takers_of`` are the residents that stay. ``welcome`` are the members that may get a first
     # partition.
     has_disks = len(takers_of(region)) >= limits.SAFE_COPIES
     welcome = up & set(residents_of(region)) if has_disks else up
@@ -154,7 +156,7 @@ def candidate(member: RingMember, *, durable: bool) -> planner.PlannedMember:
 
 
 def has_share(record: RingRecord, node_id: NodeId) -> bool:
-    """Whether a member has partitions to expect, now or when others have moved."""
+    """Whether a plan would give this member partitions, once the moves under way have ended."""
     region = home_of(record, node_id)
     members = [candidate(it, durable=record.durable) for it in region.members if record.may_own(it)]
     owners = final_owners(region)
@@ -188,7 +190,7 @@ def is_joining_beside_others(record: RingRecord, node_id: NodeId) -> bool:
 def depends_on(record: RingRecord, node_id: NodeId, *, or_soon: bool = False) -> bool:
     """Whether a ring with data directories is too small for a majority without this member: it is
     the only voter, or one of at most two owners of a partition that should have more.
-    ``or_soon``: also if it is only copying such a partition yet."""
+    ``or_soon``: also if the member is still copying such a partition, and does not own it yet."""
     region = home_of(record, node_id)
     residents = residents_of(region)
     if record.n == 1 or not record.durable or node_id not in residents or len(residents) == 1:
@@ -201,9 +203,10 @@ def depends_on(record: RingRecord, node_id: NodeId, *, or_soon: bool = False) ->
 
 
 def stepped_aside(record: RingRecord) -> set[NodeId]:
-    """The members that have left partitions to the only other member, in order to restart, and have
-    not taken them back. The record that makes the other the only owner also begins the move back.
-    So such a move, from one owner to two, began at the partition's present version."""
+    """The members that have *stepped aside*: in order to restart, they have left their partitions
+    to the only other member, and have not taken them back yet. The ring record that makes the other
+    member the only owner also begins the move back. So they are recognised by a move from one owner
+    to two that began at the partition's present version."""
     return {
         node_id
         for region in regions_in(record).values()

@@ -1,35 +1,37 @@
 """Replanning: which moves begin or are replaced, given which members are down or about to stop.
 
-``planner`` knows only the record, so its moves may wait for a member that is down, or take longer
-than a stopping member has left. This module adapts them. It has no state either, and decides only
-*where* partitions go. Each change is an ordinary move by joint consensus, so a wrong belief about a
-member loses no write that a quorum has acknowledged.
+``planner`` knows only the ring record, so its moves may wait for a member that is down, or take
+longer than a stopping member has left. This module adapts them. It has no state either, and decides
+only *where* partitions go. Each change is an ordinary move by joint consensus, so a wrong belief
+about a member loses no write that a quorum has acknowledged.
 
-``Replanning.moves`` starts from the planner's usual moves. Where one would wait for an unavailable
-member, it plans a *detour*: a move to other members. Where a member is about to go, it lets
-partitions *shrink* to fewer owners. ``safe_n`` is the number of copies that a partition needs:
-``n``, up to three. A member *steps aside* if it stops for a restart, and leaves its partitions to
-the others meanwhile. A member that is down is *awaited* if it is expected back in a moment, and
-otherwise *absent*. In the code, ``owners`` are a partition's present owners, and ``following`` its
-planned next ones.
+``Replanning.moves`` starts from the planner's usual moves. Where a move would wait for an
+unavailable member, it plans a *detour*: a move to other members. Where a member is about to go, it
+lets partitions *shrink* to fewer owners. ``safe_n`` is the number of copies that a partition needs:
+the smaller of ``n`` and three. A member *steps aside* if it stops for a restart, and leaves its
+partitions to the others meanwhile. A member that is down is *awaited* if it is expected back in a
+moment, and otherwise *absent*. In the code, ``owners`` are a partition's present owners, and
+``following`` its planned next ones.
 
 Rules:
     - No move is planned onto a member that is down or stops.
-    - A partition that loses an owner, or lacks copies, goes to the members that are there. Its move
-      is replaced if it waits for an absent member. It gets fewer than ``safe_n`` owners that way
-      only if no member is awaited.
+    - A partition that loses an owner, or lacks copies, goes to the members that are available. If
+      its move waits for an absent member, the move is replaced. Such a detour may leave it with
+      fewer than ``safe_n`` owners only if no member is awaited.
     - A partition also takes a detour around a member that is *crowded*, with no room for another
       partition. But it gives up no copy for that, unless the copy is extra (beyond ``safe_n``).
-    - A partition never shrinks to owners that need an absent one for a quorum. Such a move would
+    - A partition never shrinks to owners that need an absent member for a quorum. Such a move would
       wait until that member is removed, and then fail all requests.
     - Members that leave are replaced all at once, and nothing is rebalanced meanwhile.
     - When a leaving member is about to be killed, a partition *shrinks* to the owners that stay,
-      which copies nothing. Without such an owner it moves to a single member. Other copies wait
+      which copies nothing. Without such an owner it moves to a single member. All other moves wait
       until that is done.
-    - Two owners need each other for a quorum, and each has every write. So a partition of two
-      shrinks if one steps aside, or if one is absent from a larger ring.
-    - In a ring of two, the member that steps aside becomes a next owner in the same record. So no
-      tombstone is collected while it is away, and it can keep its rows.
+    - Two owners need each other for a quorum, and each has every write. So a partition with two
+      owners shrinks if one of them steps aside. It also shrinks if one of them is absent, and the
+      ring could keep three copies.
+    - In a ring of two members, the ring record that takes a partition from the member that steps
+      aside also makes that member a next owner. So no tombstone is collected while it is away, and
+      it can keep its rows.
 """
 
 from __future__ import annotations
@@ -76,13 +78,13 @@ class Presence(NamedTuple):
 
     def heirs(self, record: Region) -> set[NodeId]:
         """The available members to which the only copy may be left. In a ring with data
-        directories, they need one too."""
+        directories, such a member must have a data directory too."""
         return self.available(record).intersection(residents_of(record))
 
 
 def replan(record: RingRecord, presence: Presence) -> Stepwise[Moves]:
-    """The next owners of partitions that should begin a move, also in place of a copying one.
-    If they are the present owners, the copying move is only aborted."""
+    """The next owners of the partitions that should begin a move, which may replace a move that is
+    still copying. If the next owners are the present owners, the copying move is just aborted."""
     return in_each_region(record, lambda region: Replanning(region, presence).moves())
 
 
@@ -135,7 +137,8 @@ class Replanning:
         }
 
     def _detours(self) -> Stepwise[Moves]:
-        """Moves around the members that cannot take partitions, for those that cannot wait."""
+        """Plan moves that avoid the members which cannot take partitions now. Only a partition that
+        lacks a copy or loses an owner gets such a move."""
         record = self.record
         takers = self.available - self.presence.crowded
         avoided = {m.node_id for m in record.members} - takers - self.departing
@@ -165,7 +168,8 @@ class Replanning:
         return found
 
     def _gains(self, owners: Owners, following: Owners) -> bool:
-        """Whether these are more copies, and no extra one makes a zone indispensable."""
+        """Whether the move adds copies, without an extra copy that makes the quorum depend on one
+        zone."""
         members = self.record.members
         is_extra = len(following) > self.safe_n
         # ``fatal_zone`` names a zone without which these owners have no majority, if there is one.
@@ -175,8 +179,8 @@ class Replanning:
     def _most_pressing(self, planned: dict[int, Owners]) -> dict[int, Owners]:
         """Leave out the moves that would take bandwidth from a hand-over. A hand-over is under way
         while an exiting member is up, and still owns partitions. If that member's time is short,
-        only the partitions of exiting members move. Otherwise, only those move that lose an owner,
-        or have fewer than ``safe_n`` owners."""
+        only the partitions of exiting members move. Otherwise, only those partitions move that lose
+        an owner, or have fewer than ``safe_n`` owners."""
         owners = self.record.owners
         handing_over = (self.exiting & self.presence.up) & set[NodeId]().union(*owners)
         if handing_over & self.hurried:
@@ -186,15 +190,15 @@ class Replanning:
         return planned
 
     def _shrunk(self, partition: int, following: Owners) -> Owners:
-        """The fewer owners that a partition gets in place of the planned ones; () if it can keep
-        to the plan."""
+        """If a partition has to shrink, the owners that it gets in place of the planned ones; () if
+        it can keep to the plan."""
         owners = self.record.owners[partition]
         if not self._has_sources(owners) or self.presence.awaited.intersection(owners):
             return ()
         kept = tuple([owner for owner in owners if owner in self.heirs])
         if self.hurried.intersection(owners):
             takers = [owner for owner in following if owner in self.heirs]
-            if self.record.moves[partition] is None:  # otherwise they have their room
+            if self.record.moves[partition] is None:  # a move under way has booked its room
                 takers.sort(key=self.presence.crowded.__contains__)
             return kept or tuple(takers[:1])
         # What remains is a partition of two owners, of which only one is available.
@@ -203,13 +207,15 @@ class Replanning:
         (other,) = set(owners) - set(kept)
         is_pair = len(self.residents) == 2
         if other in self.presence.pausing and (is_pair or self.record.n > 2):
-            # It steps aside. If a third owner is coming, wait for that while there is time.
+            # The other owner steps aside. If a third owner is coming, wait for it while there is
+            # time.
             return kept if len(following) < 3 or other in self.presence.urgent else ()
         could_have_three = min(self.record.n, len(self.residents)) > 2
         return kept if other not in self.present and could_have_three else ()
 
     def _way_back(self, owners: Owners, following: Owners) -> Owners:
-        """The planned owners, or the move by which the other member of two will return."""
+        """The planned next owners. In a ring of two members, a partition that is left with one
+        owner also gets the member that steps aside as a next owner, so that it moves back later."""
         pausing = (self.presence.pausing & self.presence.up) - self.departing - set(owners)
         is_alone = len(owners) == 1 and self.record.n > 1 and following == owners
         if is_alone and len(self.residents) == 2:
@@ -232,7 +238,7 @@ class Replanning:
         return bool(missing) or not _has_quorum(move.next_owners, self.present)
 
     def _loses_quorum(self, owners: Owners, following: Owners) -> bool:
-        """Whether a partition that serves would shrink to owners that cannot."""
+        """Whether a partition that serves would shrink to owners that have no quorum."""
         serves = len(following) < len(owners) and _has_quorum(owners, self.present)
         return serves and not _has_quorum(following, self.present)
 

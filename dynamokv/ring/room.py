@@ -11,9 +11,9 @@ next moves fit. A member's limit is divided like this::
 Rules:
     - A move begins only if it fits below the margin, beside all moves that are under way. A
       partition that moves away frees its room only once it is deleted.
-    - No store knows the size of each partition. All count as the average, and the margin absorbs
-      the error. A member that has used up its margin stops copying, so the reserve is left for
-      puts.
+    - No store knows the size of each partition. All partitions count as being of the average size,
+      and the margin absorbs the error. A member that has used up its margin stops copying, so the
+      reserve is left for puts.
     - A partition whose copying had to be stopped counts as larger than the average from then on.
       Otherwise it would be copied and deleted for ever.
     - Cache entries take no room, because eviction removes them.
@@ -36,7 +36,8 @@ from dynamokv.util.classes import NamedTuple
 
 RESERVE_SHARE: Final = 1 / 40
 RESERVE_BYTES_MAX: Final = 4096 * MiB
-"""The part of a member's limit that no copy takes. The margin is as large. A larger reserve would
+"""The *reserve* is the part of a member's limit that moves never fill: ``RESERVE_SHARE`` of the
+limit, but at most ``RESERVE_BYTES_MAX``. The margin has the same size. A larger reserve would
 refuse changes that fit, and a smaller one would be used up by the rows that are on their way when a
 copy stops."""
 
@@ -110,8 +111,8 @@ def lacking_for_all(record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> d
 
 
 class RoomLedger:
-    """The room that members have left beside the moves of a record, from which further moves are
-    booked."""
+    """The room that each member has left, after the moves that a ring record has under way.
+    ``book`` subtracts the room for a further move."""
 
     def __init__(self, record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> None:
         self._rooms = rooms
@@ -165,8 +166,9 @@ class RoomLedger:
 def halted_at(
     record: RingRecord, moves: Mapping[int, Owners], rooms: Mapping[NodeId, MemberRoom]
 ) -> set[NodeId]:
-    """The members at which these moves would come to a halt, if each step begins all that fit and
-    the next one has the room that it frees. Empty if all moves get through."""
+    """The members at which these moves would come to a halt for lack of room; empty if all moves
+    get through. The moves are simulated in steps: each step makes all moves that fit, and the room
+    that they free is available to the next step."""
     average = partition_bytes(rooms)
     left = dict(moves)
     free = {node_id: room.free for node_id, room in rooms.items()}

@@ -4,8 +4,8 @@ Readiness, alerts, recovery and the choice between rival rings all ask ``GroupSe
 owners by the same function as requests do (``regions.groups_at``), so none of these reports can
 disagree with what a call would find.
 
-A partition's *stages* are the sets of owners in each of which a request needs its level. So
-``stages[0]`` are its present owners, and a joint move adds its next owners.
+A request has to reach its consistency level in one or two sets of owners, the partition's *stages*.
+So ``stages[0]`` are its present owners, and a joint move adds its next owners.
 """
 
 from __future__ import annotations
@@ -19,16 +19,17 @@ from dynamokv.ring.regions import Owners, groups_at, have_all_writes
 from dynamokv.types import REGIONAL, SLOPPY, Consistency, NodeId, replicas_needed
 
 Quantifier: TypeAlias = Callable[[Iterable[bool]], bool]
-"""``all`` or ``any``, of the partitions."""
+"""``all`` or ``any``: whether something has to hold for all partitions, or for at least one."""
 
 
 class GroupService:
     """What these members can do without the other members of the record.
 
     Args:
-        members: those that count in a quorum.
-        up: those that can be reached; by default ``members``. They matter if the first region has
-            exactly half of a partition's owners: those are a quorum only while no other is up.
+        members: the members that count in a quorum.
+        up: the members that can be reached; by default ``members``. This matters if the first
+            region has exactly half of a partition's owners. Those owners are a quorum only while no
+            other owner is up.
     """
 
     def __init__(
@@ -43,15 +44,16 @@ class GroupService:
         return quantifier(self._reaches(level, region, stages) for stages in self._partitions)
 
     def levels(self, region: str = "", quantifier: Quantifier = all) -> list[int]:
-        """The levels that ``serves`` holds for, of those that need owners."""
+        """The consistency levels for which ``serves`` is true, without the sloppy levels."""
         regional = sorted(REGIONAL - SLOPPY) if self._record.regions else ()
         numbers = range(1, self._record.copies + 1)
         levels = (Consistency.QUORUM, *numbers, *regional, Consistency.ALL)
         return [int(level) for level in levels if self.serves(level, region, quantifier)]
 
     def sloppy_levels(self, region: str = "") -> list[int]:
-        """The sloppy levels that a caller in this region reaches. Each member stands in for any
-        owner, except that one in memory counts only for keys with an owner in memory."""
+        """The sloppy levels that a caller in this region reaches. Any member can stand in for an
+        owner. But a member without a data directory counts only for keys that have an owner without
+        one."""
         record = self._record
         in_memory = {it.node_id for it in record.members if not it.durable}
         are_durable = any(in_memory.isdisjoint(stages[0]) for stages in self._partitions)
@@ -90,7 +92,7 @@ class GroupService:
     @cached_property
     def _partitions(self) -> dict[tuple[Owners, ...], list[int]]:
         """The partitions by their *stages*: ``(owners,)``, or ``(owners, next_owners)`` in a joint
-        move. A request needs its level in each stage. Many partitions have the same ones."""
+        move. A request needs its level in each stage. Many partitions have the same stages."""
         record = self._record
         found = dict[tuple[Owners, ...], list[int]]()
         for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):

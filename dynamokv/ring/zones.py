@@ -1,7 +1,8 @@
 """Majorities across zones: how many copies, or voters, outlive the loss of any one zone.
 
-Both are spread evenly over the zones (``quotas.py``). A majority outlives a zone that has fewer
-than half of them. With zones of 2, 1 and 1 members, three copies do, but four do not.
+Copies and voters are spread evenly over the zones (``quotas.py``). A majority of them outlives the
+loss of a zone if that zone has fewer than half of them. For example, with zones of 2, 1 and 1
+members, a majority of three copies outlives any zone, but a majority of four does not.
 """
 
 from __future__ import annotations
@@ -26,8 +27,9 @@ class Placed(Protocol):
 
 
 def safe_counts(members: Iterable[Placed], counts: Iterable[int]) -> list[int]:
-    """Those of these numbers of copies whose majority outlives the loss of any zone. If not even
-    three copies do, more cannot make it worse, so all counts are returned."""
+    """Filter ``counts``, which are numbers of copies: keep those of which a majority outlives the
+    loss of any zone. Counts up to three are always kept. If not even a majority of three copies
+    outlives every zone, more copies cannot make that worse, so all counts are kept."""
     sizes = Counter(member.zone or member.node_id for member in members).values()
 
     def outlives(count: int) -> bool:
@@ -39,7 +41,8 @@ def safe_counts(members: Iterable[Placed], counts: Iterable[int]) -> list[int]:
 
 
 def fatal_zone(members: Iterable[Placed], group: Collection[NodeId]) -> str:
-    """A zone without which these members have no majority; empty if there is none."""
+    """A zone whose loss would leave no majority of the members in ``group``; empty if there is
+    none."""
     sizes = Counter(it.zone for it in members if it.zone and it.node_id in group)
     return next((zone for zone, size in sizes.most_common(1) if 2 * size >= len(group)), "")
 

@@ -1,5 +1,5 @@
-"""Bounded-load matching: assigns partitions to bins (zones, members, a primary), nearest first,
-with no bin above its bound.
+"""Bounded-load matching: assigns partitions to *bins* (zones or members), each of which takes a
+limited number of partitions. A partition prefers the bins that are nearest to it on the hash ring.
 
 First, each partition in order takes the nearest bins that have room. If the bounds are tight, the
 last partitions may find room only in bins that they hold already. Then another partition has to
@@ -67,6 +67,8 @@ def _make_room(
     """Partition -> the bin that it passes on; ``start`` passes on none."""
     full: deque[int] = deque()
     takers = [start]
+    # A breadth-first search for a bin with room. If the takers find only full bins, the partitions
+    # that hold the next of those bins become the takers, and look for another bin in its place.
     while True:
         for taker in takers:
             for bin_ in choices(taker):

@@ -3,7 +3,7 @@ partition to its owners. A pure function of the topology.
 
 Today ``planner`` chooses owners, and the ring record names them. A topology that an earlier release
 has stored names no owners, so this module says where its data is. Its result never changes: golden
-values fix it.
+values in the tests fix it.
 
 The ring of positions is divided into equal, fixed partitions, and each member has virtual nodes on
 it. From the start of a partition, a clockwise walk selects the first members that it meets, with
@@ -51,8 +51,8 @@ from dynamokv.types import NodeId
 def tokens_of(node_id: NodeId, seed: int, count: int) -> tuple[int, ...]:
     """The positions of a member's first ``count`` virtual nodes, by number and so not sorted.
 
-    Token ``i`` never depends on ``count``: a member with a greater weight keeps its tokens and gets
-    more.
+    These positions are the member's *tokens*. Token ``i`` never depends on ``count``: a member with
+    a greater weight keeps its tokens and gets more.
     """
     return tuple(
         xxh3_64_intdigest(node_id + number.to_bytes(4, "big"), seed) for number in range(count)
@@ -105,8 +105,8 @@ def _choose(zones: Sequence[Zone], near: Sequence[Sequence[int]], replicas: int)
     each."""
     partitions = range(len(near))
     zone_of = {index: number for number, zone in enumerate(zones) for index in zone.bounds}
-    # Each zone holds ``base`` copies of every partition, and one more of up to ``extra``
-    # partitions. Its ``bounds`` map each of its members to the most partitions that it may own.
+    # Each zone holds ``base`` copies of every partition, and one further copy of up to ``extra``
+    # partitions. A zone's ``bounds`` say how many partitions each of its members may own.
     extras = replicas - sum(zone.base for zone in zones)
     # ``match(demands, choices, bounds)`` gives each partition as many distinct choices as it
     # demands, preferring the first ones, and uses no choice more often than its bound.

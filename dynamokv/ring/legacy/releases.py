@@ -1,4 +1,4 @@
-"""The releases behind the feature levels that old ring records and old processes name."""
+"""Maps a feature level, as an old ring record or an old process states it, to its release."""
 
 from __future__ import annotations
 

@@ -15,7 +15,8 @@ from dynamokv.types import CLUSTER_ID_BYTES, NODE_ID_BYTES, ClusterId, NodeId
 from dynamokv.util.classes import NamedTuple
 
 _MEMBER_FIELDS: Final = 4
-"""Number of encoded fields of a member that has its own place."""
+"""The number of encoded fields of a member whose ``place`` is its own id. A replacement has its
+``place`` as one more field."""
 
 
 class Member(NamedTuple):
@@ -34,7 +35,8 @@ class Member(NamedTuple):
 
 
 class Topology(NamedTuple):
-    """The topology of one epoch. The fields that ``RingRecord`` has too mean the same there.
+    """The topology of one epoch. Its other fields mean the same as those of ``RingRecord`` with the
+    same names.
 
     Attributes:
         change: the member that is bootstrapping, as a new member or as a replacement; or None.
