@@ -3,12 +3,13 @@
 A batch may name any number of keys, with different owners. One request for each key would be slow,
 and no single member can decide them all. So the batch is split by the members that serve its keys.
 
-``Calls``, which takes all calls of the process, passes an ``AtomicBatch`` to ``add``. Its caller
-gets an ``AtomicBatchDone``, in which the outcome of a call that has failed is its ``Failed``.
+``Calls``, which takes all calls of the process, passes an ``AtomicBatch`` to ``add``. The
+application gets an ``AtomicBatchDone`` with an outcome for each call. The outcome of a failed call
+is a ``Failed`` message.
 
 The keys with the same *coordinator* (their first owner) and the same owners form a *lane*. A lane
-sends one *group* of them at a time, as one request. So a large batch leaves the members time for
-other callers, and a slow coordinator holds up only its own keys.
+sends one *group* of its keys at a time, as one request. So a large batch leaves the members time
+for other callers, and a slow coordinator holds up only its own keys.
 
 Rules:
     - A batch of writes *claims* its keys: this process's later writes of a key wait until the batch
@@ -16,14 +17,15 @@ Rules:
       an earlier write under way is sent alone, after that write.
     - A group that a busy member or queue refuses is sent again after a pause, until the deadline.
     - After a group has failed as a whole, one key of each of its partitions goes alone, because
-      only a single request can win a partition's Paxos ballot. A missing ballot is the usual cause,
-      so the other keys follow as one group. After further failures, they are retried in smaller
-      groups.
+      only a single request can win a partition's Paxos ballot. The usual cause of the failure is
+      that the coordinator lacks that ballot, so the other keys follow as one group. After further
+      failures, they are retried in smaller groups.
     - A call that may have been applied is marked as a retry. The key's owners recognise it by its
       unique token, and do not apply it twice.
     - A cancelled write that was sent may still be applied, so it keeps its claim until its answer.
-    - A read ends early once it has ``BATCH_BYTES_MAX``, and the remaining outcomes are empty. Its
-      caller asks for those with a new timeout.
+    - A batch of reads ends early once its outcomes have ``BATCH_BYTES_MAX`` bytes, and the
+      remaining outcomes are empty. Its caller asks for the remaining keys again, with a new
+      timeout.
 """
 
 from __future__ import annotations
@@ -54,8 +56,8 @@ Group: TypeAlias = list[int]
 """Positions in a batch."""
 
 FEW_CALLS: Final = 4
-"""While the process has other calls, a smaller group is sent as single requests. The batcher joins
-those with the other callers' requests."""
+"""While the process has other calls, a group with fewer calls than this is sent as single requests.
+``batcher.py`` joins these requests with those of the other callers."""
 
 RETRY_PARTS: Final = 4
 """A group that has failed again is split into this many parts. Five such splits isolate a key that
@@ -81,7 +83,7 @@ class _Calls(Protocol):
 
 
 class _BatchCall:
-    """One call of the application.
+    """One batch that the application has submitted, and its progress.
 
     Attributes:
         names, calls, outcomes: parallel lists.
@@ -122,7 +124,7 @@ class _BatchLane:
     """The calls of a batch whose keys have the same coordinator and the same owners.
 
     Attributes:
-        groups: those that wait, and are sent one after the other.
+        groups: the groups that wait, and are sent one after the other.
         urgent: single calls and refused groups. They go first, and together.
         in_flight: the number of its unanswered requests.
         pause_seconds: the backoff between the last answer and the next request.
@@ -154,7 +156,8 @@ class _BatchLane:
 
 
 class _SentGroup:
-    """The waiter of one request. It has no ``lane`` if it waits for an earlier write of its key."""
+    """Receives the reply to one request, as a future would. ``lane`` is ``None`` for a single call
+    that waits for an earlier write of its key."""
 
     ticket = 0
 
@@ -236,7 +239,8 @@ class AtomicBatches:
     def _by_route(self, batch: _BatchCall, positions: Group) -> Iterable[Group]:
         """The positions, in groups that one member can serve together."""
         ring = self._state.ring
-        # Any owner serves the first attempts of its own application's reads.
+        # If this member owns a key, it serves the first attempt of a read itself, even if it is not
+        # the key's coordinator.
         is_own_read = not batch.writes and not any(
             atomic.is_retry(batch.calls[at]) for at in positions[:1]
         )
@@ -263,7 +267,7 @@ class AtomicBatches:
 
     def _send(self, batch: _BatchCall, lane: _BatchLane, budget_ms: int) -> None:
         groups = lane.take()
-        lane.in_flight += len(groups)  # first, because one may be answered at once
+        lane.in_flight += len(groups)  # before sending: an answer may come at once
         for group in groups:
             self._submit(_SentGroup(batch, lane, group, self._on_end), budget_ms)
 
@@ -313,12 +317,13 @@ class AtomicBatches:
     def _on_outcomes(
         self, batch: _BatchCall, lane: _BatchLane, group: Group, outcomes: list[bytes]
     ) -> None:
-        # The answer may be cut at its size limit: request the rest in groups of this size.
+        # The answer may be cut at its size limit: request the rest in groups of as many calls as it
+        # has answered.
         lane.send_next(group[len(outcomes) :], len(outcomes))
         # An empty outcome asks for that call to be sent again, alone.
         alone = [*compress(group, map(not_, outcomes))]
         if not batch.writes:
-            batch.mark_as_retries(alone)  # which only the coordinator serves
+            batch.mark_as_retries(alone)  # Only the coordinator serves a retried read.
         lane.send_alone(alone)
         self._settle(batch, lane, [*compress(group, outcomes)], filter(None, outcomes))
 
