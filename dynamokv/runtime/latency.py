@@ -3,8 +3,8 @@
 A local read takes a few microseconds, so timing it must cost almost nothing, and take no lock.
 
 Rules:
-    - A call only appends its duration to a list. A timer sorts those into the window and the
-      histogram, many at a time, and so does whoever reads them.
+    - A call only appends its duration to a list. A timer moves the listed durations into the window
+      and the histogram, many at a time. Reading the window or the histogram does that too.
     - A call is timed where its caller waits. So it counts whichever way it takes: through the event
       loop, directly to a member, or to the table of local reads.
     - A member also times each request of a worker or client, from its arrival to its answer.
@@ -129,7 +129,8 @@ class Latencies:
     def on_request(self, client: bytes, request: Any, now: float) -> None:
         """A read or write of a client has arrived."""
         unanswered = self.unanswered
-        # A request that has expired before it is read gets no answer.
+        # Forget the requests whose answer is overdue. A request that has expired before the member
+        # reads it is never answered.
         while unanswered:
             _, _, oldest_given_up = next(iter(unanswered.values()))
             if oldest_given_up >= now:
@@ -148,7 +149,7 @@ class Latencies:
 
 
 def percentile(samples: Iterable[float], fraction: float) -> float:
-    """Nearest rank, 0.0 for no samples."""
+    """The percentile by the nearest-rank method; 0.0 if there are no samples."""
     ordered = sorted(samples)
     if not ordered:
         return 0.0

@@ -1,4 +1,4 @@
-"""What a process observes of its own calls, for operators: the slow ones, and the hot keys.
+"""What a process observes of its own calls, for operators: the slow calls, and the hot keys.
 
 The API times each call, and passes a slow one to ``note_slow``. The API also answers *local reads*
 from caches in this process, and no member sees those reads. So their keys are sampled here, while
@@ -32,11 +32,11 @@ from dynamokv.wire.messages.inspection import SlowCall
 from dynamokv.wire.schema import is_of_lease_holder, is_write
 
 SLOW_SECONDS: Final = 0.05
-"""A call that takes longer is slow. That is ten times a synced write. A member samples what its
-requests wait for twice in this time, so it can name the cause."""
+"""A call that takes longer is slow. That is ten times a synced write. Twice in this time, a member
+looks at what its requests are waiting for, so that it can name the cause of a slow call."""
 
 SLOW_CALLS_MAX: Final = 128
-"""The latest slow calls that a process keeps."""
+"""How many of its latest slow calls a process keeps."""
 
 APART_SECONDS: Final = 0.01
 """While ``SLOW_CALLS_MAX`` calls are unreported, at most one more is noted in this time. To note
@@ -50,7 +50,8 @@ class CallObserver:
     """The observer of one runtime.
 
     Attributes:
-        local_copies: returns the copies of the buckets with ``max_stale``, or None.
+        local_copies: returns this process's cache for the buckets with ``max_stale``, whose reads
+            may return outdated values. It returns None if there is no such cache.
     """
 
     def __init__(self, local_copies: Callable[[], object] = lambda: None) -> None:
@@ -63,7 +64,7 @@ class CallObserver:
 
     def note_slow(self, requests: Sequence[Any], began: float, cpu_seconds: float = 0.0) -> None:
         """A slow call, which began at this monotonic time, has just ended. Any thread may call.
-        ``cpu_seconds``: what this process has computed meanwhile."""
+        ``cpu_seconds``: the CPU time that this process has used during the call."""
         now = monotonic()
         if now < self._noted_at + APART_SECONDS and len(self._unreported) == SLOW_CALLS_MAX:
             return
@@ -84,8 +85,8 @@ class CallObserver:
 
     def timed_if_lock(self, request: Any, waiter: ReplyFuture, latencies: Latencies) -> ReplyFuture:
         """The future to submit with a background request: ``waiter``, with a timer around it if the
-        request writes a lock. Each attempt is timed alone, so that the wait for another holder is
-        no slow call."""
+        request writes a lock. Each attempt is timed alone, so that waiting for another holder to
+        release the lock does not count as a slow call."""
         return _TimedReply(self, latencies, request, waiter) if _is_lock_write(request) else waiter
 
     def on_link(self, peer: bytes) -> None:
@@ -99,8 +100,9 @@ class CallObserver:
         return [self._unreported.popleft() for _ in range(len(self._unreported))]
 
     def _tap_local_reads(self, table: CopyReader | None) -> None:
-        """Sample the hits of both caches: the ``table`` of values under read leases, and the copies
-        that may be stale. A *tap* wraps the method of this name until it is removed."""
+        """Sample the hits of both caches: the ``table`` of values that are known to be up to date,
+        and the cache of ``local_copies``. A *tap* is a temporary wrapper around a cache's method
+        for look-ups."""
         self._taps.set(table, "get", self._local_reads.add_hit)
         self._taps.set(self.local_copies(), "find", self._local_reads.add_hit)
 
@@ -135,8 +137,8 @@ def names_of(request: Any) -> Sequence[bytes]:
 
 
 def cause_in_caller(call: SlowCall) -> str:
-    """The cause of a call for which no member has seen a wait. If its process has computed much
-    meanwhile, other threads have held the GIL."""
+    """The cause of a slow call for which no member has seen a wait. If the caller's process has
+    used much CPU time during the call, other threads are taken to have held the GIL."""
     return "gil" if call.cpu_ms > call.duration_ms * SHARE_MIN else "unknown"
 
 

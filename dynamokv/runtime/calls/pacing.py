@@ -3,18 +3,21 @@
 Without a wait, calls that arrive one by one would fill the members' queues with single requests.
 And callers whose next keys have different owners would split into ever smaller batches.
 
-Calls of one *kind* can share a request: they have the same options, and the same *route*, which is
-their type of request and the members that serve them.
+A *batch* collects calls of one *kind*, which are then sent as one request. Calls are of one kind if
+they have the same options and the same *route*. A route is a type of request, together with the
+members that serve the call.
 
 Rules:
-    - Under load, a batch waits for all requests with its options, whichever owners they have. So
-      the batches for all owners leave together, and share frames and commits.
+    - Under load, a batch waits for the answers to all requests with the same options, whichever
+      members own their keys. So the batches for all owners leave together, and share frames and
+      commits.
     - That wait is bounded by the time that answers usually take on the batch's own route. A fixed
       bound would give a busy ring ever smaller batches. One bound for all routes would let slow
       owners delay the calls for all others.
-    - A request that is older than this bound holds up nothing more: its owner may be frozen.
-    - Otherwise a batch waits only while its kind has ``REQUESTS_MAX`` unanswered requests, or its
-      coordinator is busy with a batch, and for ``WAIT_SECONDS`` at most.
+    - A request that is older than this bound no longer holds up any batch, because the member that
+      has to answer it may be frozen.
+    - Without load, a batch waits for ``WAIT_SECONDS`` at most. It waits only while its kind has
+      ``REQUESTS_MAX`` unanswered requests, or its coordinator is busy with another batch.
 """
 
 from __future__ import annotations
@@ -26,7 +29,8 @@ Kind: TypeAlias = tuple[Hashable, Hashable]
 """The route of calls, and their options."""
 
 WAIT_SECONDS: Final = 0.02
-"""How long a batch may wait for one of its own kind, however quick answers are."""
+"""How long a batch may wait for the answer to a request of its own kind, however quick answers
+are."""
 
 WAIT_SECONDS_MAX: Final = 0.5
 """The longest that a batch waits under load, however slow answers are."""
@@ -39,14 +43,16 @@ PATIENCE: Final = 5
 """Under load, a request is waited for until it has taken this multiple of the usual time."""
 
 REQUESTS_MAX: Final = 4
-"""Unanswered requests of one kind: enough to keep their owners busy. With a distant owner, a call
-waits for a quarter of a round trip at most."""
+"""A batch waits once this many requests of its kind are unanswered. Four are enough to keep the
+owners busy. If they are spread over the round trip to a distant owner, a call waits for a quarter
+of that round trip at most."""
 
 SMOOTHING: Final = 8
 """Averages are taken over about this many batches."""
 
 ROUTES_MAX: Final = 4096
-"""Routes whose times are kept. Each change of the ring may bring new ones."""
+"""The most routes for which the usual time of an answer is kept. A limit is needed, because each
+change of the ring may bring new routes."""
 
 
 class Pacing:
@@ -84,11 +90,12 @@ class Pacing:
         self._usual_seconds[route] = usual + (seconds - usual) / SMOOTHING
 
     def due_under_load(self, kind: Kind, since: float, budget_ms: int) -> float:
-        """When a batch leaves at the latest, if it has waited ``since`` this time."""
+        """The latest time at which a batch is sent under load. ``since`` is when it began to
+        wait."""
         route, options = kind
         if options not in self._sent_at:
             return since
-        # The wait is not deducted from the timeout, so it has to be a small share of that.
+        # The wait is not deducted from the timeout, so it has to be a small share of the timeout.
         longest = min(WAIT_SECONDS_MAX, budget_ms / 1000 * UNCOUNTED_SHARE)
         seconds = min(PATIENCE * self._usual_seconds.get(route, 0.0), longest)
         last_sent_at = next(reversed(self._sent_at[options].values()))

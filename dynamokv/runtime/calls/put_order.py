@@ -15,7 +15,8 @@ Rules:
     - If a shared request is refused, its writes keep their places, and are sent one by one.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
     - A thread that sends its write itself, without the event loop, *claims* its keys for that time.
-    - A batch has one place in the order, however many requests it needs (``reservation.py``).
+    - A *batch* is one call that writes many keys. It has one place in the order, however many
+      requests it needs (``reservation.py``).
     - Counters take no part, because their increments have no order.
 """
 
@@ -86,10 +87,11 @@ class PutOrder:
         submit: starts or queues a request, and returns its ticket.
         is_unsent: whether the request of a ticket still waits in this process.
         drop: drops the request of a ticket.
-        hurry: says that a new call waits for the request of a ticket.
+        hurry: raises the priority of a ticket's request, because a new call now waits for it.
 
     Attributes:
-        unwaited: by ticket, the name of each write in flight that did not have to wait.
+        unwaited: the writes in flight that did not have to wait. It maps the ticket of each to its
+            *name*, which is its key with the bucket.
     """
 
     def __init__(
@@ -112,11 +114,13 @@ class PutOrder:
         self._puts: dict[int, _OrderedPut] = {}  # by ticket, unless they are cancelled
         self._in_flight: dict[bytes, int] = {}  # by name, the ticket of its request
         self._lines: dict[bytes, deque[_OrderedPut]] = {}
-        self._claims: dict[bytes, tuple[int, float]] = {}  # each with its thread, and its end
+        # By name, the claiming thread and when the claim expires.
+        self._claims: dict[bytes, tuple[int, float]] = {}
         self._reserved: dict[bytes, tuple[Reservation, ...]] = {}  # by name, in their order
 
     def add(self, ticket: int, request: Any, waiter: ReplyFuture) -> bool:
-        """Whether the caller is to send a write now. If not, it is sent or refused from here."""
+        """Register a write, and return whether ``Calls`` is to send it now. If not, this class
+        takes over, and sends or refuses the write."""
         if type(request) is Touch:
             name = request.name
         elif request.contexts and counters.is_change(request):
@@ -172,16 +176,17 @@ class PutOrder:
 
     def claim(self, request: Any) -> list[bytes] | None:
         """Let the calling thread send a write by itself, and return the names for ``unclaim``.
-        None: it has to go through the event loop, because earlier writes of its keys are
-        unanswered, or it is a part of a batch."""
+        Returns None if the write has to go through the event loop, because earlier writes of its
+        keys are unanswered, or it is a part of a batch."""
         if type(request) is Touch:
             names = [request.name]
         elif request.contexts and counters.is_change(request):
             return []
         elif type(names := request.names) is ReservedNames:
             return None
-        # A signal handler must not wait for the call that it has interrupted. And its exception may
-        # skip ``unclaim``, so a claim ends with the call's timeout.
+        # A thread may claim a key that it has claimed already, because a signal handler must not
+        # wait for the call that it has interrupted. An exception from such a handler may skip
+        # ``unclaim``, so a claim also expires with the call's timeout.
         thread = get_ident()
         for name in names:
             if name in self._lines or name in self._in_flight or name in self._reserved:
@@ -221,7 +226,8 @@ class PutOrder:
             if name in self._in_flight:
                 self._hurry(self._in_flight[name])
         if name not in self._in_flight and self._lines[name][0] is put:
-            # A thread may have ended its claim before it saw this line.
+            # A thread may have ended its claim just before this write entered the key's line. Then
+            # nothing else would send the write.
             self._advance_soon(put.names)
 
     def _leave_line(self, put: _OrderedPut, refusal: m.Failed) -> None:
@@ -306,7 +312,8 @@ class PutOrder:
             self._advance_soon(waited_for)
 
     def refuse_behind_batches(self, refusal: m.Failed) -> None:
-        """Refuse the writes that wait for a batch, which ``release`` would let pass."""
+        """Refuse the writes that wait for a batch. Otherwise ``release`` would let them overtake
+        it."""
         for put in [*self._puts.values()]:
             if put.timer is not None and self._is_behind_batch(put):
                 self._waiting.end(put)
@@ -315,8 +322,9 @@ class PutOrder:
     # --- sending ----------------------------------------------------------------------------------
 
     def _advance_soon(self, names: Iterable[bytes]) -> None:
-        """Not at once: the protocol core may still be handling a reply, and the callers that are
-        answered now can join the next request."""
+        """Schedule ``advance``. It does not run at once, because the protocol core may still be
+        handling a reply. The delay also lets the callers that are answered now join the next
+        request."""
         self._loop.call_soon(partial(self.advance, names))
 
     def advance(self, names: Iterable[bytes]) -> None:
@@ -336,7 +344,8 @@ class PutOrder:
         self._waiting.end(first)
         puts = [first]
         later, *other_lines = map(self._first, first.names)  # which also drops the empty lines
-        # Of puts without a context, only the last is sent. So there may be any number of them.
+        # A put's *context* names the versions that it replaces. Of several puts without a context,
+        # only the last is sent, so any number of them may share the request.
         is_bounded = bool(getattr(first.request, "contexts", ()))
         size_bytes = first.size_bytes
         while later and not other_lines and _may_share(first, later, now):
@@ -411,7 +420,8 @@ def _may_share(first: _OrderedPut, later: _OrderedPut, now: float) -> bool:
     one, other = first.request, later.request
     if first.is_alone or later.is_alone or later.names[1:] or type(one) is not type(other):
         return False
-    # The request has the shortest of their timeouts, which must not fail a call with much more.
+    # The request has the shortest of their timeouts, so a call with much more time left could time
+    # out early. Share it only if the remaining times differ by a factor of 2 at most.
     if not 1 / 2 <= (later.deadline - now) / (first.deadline - now) <= 2:
         return False
     if type(one) is Touch:

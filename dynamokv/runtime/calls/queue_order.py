@@ -5,8 +5,8 @@ here, calls ``end_interval`` when that is due, and reads ``new_first``.
 
 First in, first out is fair, but in a spike it makes every call as slow as the queue is long, also
 for seconds afterwards. So while a queue *stands*, which means that it does not drain, the calls
-that can still be quick go first. This follows Maurer, "Fail at Scale" (ACM Queue, 2015), with the
-target and the interval of CoDel.
+that can still be quick go first. This follows Maurer, "Fail at Scale" (ACM Queue, 2015), with a
+target delay and an interval as in the CoDel algorithm for network queues.
 
 A fixed number of callers, each of which waits for its answer, also makes a standing queue. There,
 overtaking would let some callers go round and round while the others time out. Such a *closed loop*
@@ -16,8 +16,9 @@ Rules:
     - New calls go first after two unbalanced intervals in a row. One is not enough, because a
       closed loop begins with a burst.
     - The order is first in, first out again when no call has waited long.
-    - It also returns to that if a call has waited for half of its timeout, and the last five
-      intervals together are balanced: a closed loop was taken for a spike.
+    - The order also returns to first in, first out if a call has waited for half of its timeout,
+      and the last five intervals together are balanced. In that case a closed loop was mistaken for
+      a spike.
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ from collections import deque
 from typing import Final
 
 TARGET_SECONDS: Final = 0.05
-"""A call is *new* for this long. In a spike, that is the wait of the calls that are served."""
+"""A call is *new* for this long. In a spike, new calls go first, so most calls that are served have
+waited no longer than this."""
 
 DEFER_SECONDS: Final = 0.2
 """A call that has waited for longer is *deferred*: it cannot be quick any more. Until then it comes
@@ -36,13 +38,14 @@ INTERVAL_SECONDS: Final = 0.1
 """Arrivals and answers are compared over this time."""
 
 BALANCED: Final = (0.8, 1.1)
-"""An interval is balanced if its ratio of arrivals to answers is in this range. It is wider below
-1, because gathered tasks that make several calls each are a closed loop whose callers leave one by
-one."""
+"""An interval is balanced if its ratio of arrivals to answers is in this range. The range reaches
+further below 1 than above, because a closed loop may shrink. For example, the tasks of an
+``asyncio.gather`` finish one by one, so that somewhat fewer calls arrive than are answered."""
 
 
 STEADY_INTERVALS: Final = 5
-"""Over fewer intervals, a short stall after a spike would pass for a balance."""
+"""How many intervals are added up to recognise a closed loop that was mistaken for a spike. With
+fewer, a short stall after a real spike could make arrivals and answers look balanced."""
 
 
 class QueueOrder:

@@ -1,8 +1,8 @@
 """The future by which a caller waits for its reply.
 
-A caller submits one with each request, and the event loop's thread completes it. A request that the
-ring has refused still has a result, the message ``Failed``. An exception means that no reply will
-come, because the handle was closed.
+A caller submits such a future with each request, and the event loop's thread completes the future.
+A request that the ring has refused still has a result, the message ``Failed``. An exception means
+that no reply will come, because the handle was closed.
 """
 
 from __future__ import annotations

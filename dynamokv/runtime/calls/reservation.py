@@ -1,12 +1,13 @@
 """The place of a batch in the order of its process's writes.
 
-A batch may need several rounds of requests: a large one is sent in parts, and keys whose owners
-have changed are sent again. A later put must not pass between two rounds, or the batch would undo
-it. So the batch's first request reserves all its keys, and ``put_order`` lets later writes of a key
-wait until the batch has written that key, or has ended.
+A *batch* is one call that writes many keys. It may need several rounds of requests: a large one is
+sent in parts, and keys whose owners have changed are sent again. A later put must not pass between
+two rounds, or the batch would undo it. So the batch's first request reserves all its keys, and
+``put_order`` lets later writes of a key wait until the batch has written that key, or has ended.
 
-The reservation travels in the requests' ``names``. So it reaches the event loop in the order of the
-calls, on every way that a request takes, and without a round trip of its own.
+The reservation is attached to each request's ``names``, the list of its keys. So it reaches the
+event loop together with the request, in the order of the calls, and needs no separate exchange with
+the loop's thread.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ class Reservation:
     """The keys of one batch. Only the event loop changes them.
 
     Attributes:
-        names: those that the batch may still write.
-        place: the ticket of its first request. Writes with later tickets wait.
+        names: the keys, each with its bucket, that the batch may still write.
+        place: the sequence number (*ticket*) of its first request. Writes with later tickets wait.
         release: frees the remaining keys, from any thread. ``PutOrder`` sets it when the batch's
             first request arrives.
         is_over: the batch sends nothing more.

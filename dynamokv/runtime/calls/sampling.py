@@ -21,11 +21,11 @@ SAMPLE_MAX: Final = 2048
 fifth of the calls is off by about 6 %."""
 
 HOT_KEYS_MAX: Final = 200
-"""The most frequent keys, which are passed on."""
+"""How many of the most frequent keys are reported."""
 
 
 class KeyCounts:
-    """The number of calls, and of those for the most frequent names."""
+    """The total number of calls, and the number of calls for each of the most frequent names."""
 
     def __init__(self) -> None:
         self.total = 0
@@ -60,14 +60,16 @@ class KeySample:
                 self._kept = [kept for kept in names if self._random() * 2 < 1], weight * 2
 
     def add_hit(self, look_up: Callable[..., Any], name: bytes, *arguments: Any) -> Any:
-        """The tap of a method that returns None for a miss."""
+        """A tap for a cache: call its method ``look_up``, and sample the name unless the result is
+        None, which means a miss."""
         found = look_up(name, *arguments)
         if found is not None:
             self.add(name)
         return found
 
     def take(self) -> tuple[int, list[bytes], list[int]]:
-        """``KeyCounts.hottest``, as an estimate. The next sample begins."""
+        """Return the estimated number of calls, the most frequent names, and their estimated
+        counts. Then begin a new sample."""
         names, weight = self._kept
         self._kept = ([], 1)
         hot = dict(Counter(names.copy()).most_common(HOT_KEYS_MAX))
@@ -84,8 +86,9 @@ class Taps:
         return bool(self._targets)
 
     def set(self, target: object, method: str, tap: Callable[..., Any]) -> None:
-        """Call ``tap`` instead of a method, with the original method as its first argument. An
-        earlier target, such as the cache of a member that has ended, is released."""
+        """Call ``tap`` instead of a method, with the original method as its first argument. If a
+        method of this name was tapped on another object, such as the cache of a member that has
+        ended, that tap is removed."""
         if self._targets.get(method) is target:
             return
         if method in self._targets:

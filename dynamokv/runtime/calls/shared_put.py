@@ -36,7 +36,8 @@ def may_succeed_alone(failure: Failed) -> bool:
 
 
 class SharedPut:
-    """The puts of these calls, which have one key each. The options are those of the last.
+    """Joins the puts of several calls, which have one key each. The shared request has the options
+    of the last call.
 
     Attributes:
         request: what is sent for all of them.
@@ -72,8 +73,8 @@ class SharedPut:
         self.request = calls[-1][1]._replace(names=names, values=values, contexts=given)
 
     def split(self, reply: PutDone) -> tuple[list[PutDone], list[Call]]:
-        """The replies of single calls, whose ids are their tickets, and the calls that this reply
-        does not answer."""
+        """Split the reply to the shared request. Returns a reply for each answered call, with the
+        call's ticket as its id, and the list of the calls that are still unanswered."""
         _, epoch, needed, replicas, sloppy, hinted, contexts, errors = reply
         waiting = self._waiting
         self._waiting = []
@@ -86,11 +87,12 @@ class SharedPut:
                 self._waiting.append((at, call))
                 left.append(call)
                 continue
-            # The caller of a replaced put has not seen the later value, so its context names none.
+            # If a later put of the key was sent in place of this one, this caller has not seen the
+            # stored value. So it gets a context that names no version.
             context = contexts[at] if self._senders[at] == ticket else NOTHING_SEEN
             own_errors = [error] if error else []
             done = ticket, epoch, needed, replicas, sloppy, hinted, [context], own_errors
-            answered.append(tuple.__new__(PutDone, done))  # keywords cost 1 µs a key
+            answered.append(tuple.__new__(PutDone, done))  # saves 1 µs over keyword arguments
         return answered, left
 
 

@@ -26,7 +26,7 @@ from dynamokv.wire import messages as m
 
 LONG_ROUND_SECONDS: Final = 0.05
 """The deadlines of waiting writes are moved only after a round of the event loop that has taken
-longer than this. A shorter one is not worth new timers."""
+longer than this. After a shorter round, the gain is not worth the cost of new timers."""
 
 _TOO_LATE: Final = Refusal(
     "overloaded_waiting", "the call's time was over while it waited for earlier writes of its key"
@@ -73,8 +73,9 @@ W = TypeVar("W", bound=WaitingWrite)
 
 
 class SentWrites(Generic[W]):
-    """The waiter of one request in flight. ``on_end`` gets it with its reply or exception, and
-    takes its ``writes``."""
+    """The future for the reply to one request in flight, which carries these ``writes``. When the
+    request ends, ``on_end`` is called with this object and the reply or exception. ``on_end`` has
+    to empty ``writes``, which marks the future as done."""
 
     ticket = 0
 
@@ -95,7 +96,8 @@ class SentWrites(Generic[W]):
 
 
 class WriteWaits(Generic[W]):
-    """The writes of one order that wait. ``fail`` gets each that is refused, with its reply."""
+    """The writes that wait in one ``PutOrder`` or ``WriteOrder``. When a write is refused, ``fail``
+    is called with the write and the refusal."""
 
     def __init__(
         self,
@@ -139,7 +141,8 @@ class WriteWaits(Generic[W]):
 
     def refuse_if_late(self, write: W, now: float, needed_seconds: float) -> bool:
         """Refuse a write that has less time left than a request needs, and less than half of its
-        timeout. If it ran out in flight, its outcome would be unknown."""
+        timeout. If such a write were sent and then timed out, its caller would not know whether it
+        was applied."""
         share = write.request.budget_ms / 1000 * SHARE_LEFT
         if is_late := write.deadline - now < min(needed_seconds, share):
             self._refuse(write, _TOO_LATE)

@@ -10,12 +10,12 @@ has one request in flight, and later writes wait in its *line*.
 Rules:
     - The writes that have waited share the next request, a *batch* whose calls are decided in their
       order. So a busy key does not take a round trip for each write.
-    - A write that has to be repeated keeps its place. It is repeated here, because its caller would
-      come back behind the later writes. If it may have been applied, it is marked ``again``. The
-      owners recognise it by its unique token, and do not apply it twice.
+    - A write that has to be repeated keeps its place. This module repeats it, because a new attempt
+      by its caller would queue behind the later writes. If it may have been applied, it is marked
+      ``again``. The owners recognise it by its unique token, and do not apply it twice.
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
-    - A batch of many keys (``atomic_batches.py``) *claims* them. It then counts as the request in
-      flight of each.
+    - A call that writes many keys (``atomic_batches.py``) *claims* those keys. It then counts as
+      the request in flight of each key.
     - Locks and elections take no part. Their writes name the version that they replace, and a
       renewal must not wait for an attempt to acquire.
 """
@@ -38,8 +38,8 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 
 WRITES_MAX: Final = limits.REQUESTS_KEPT
-"""Writes in one request: as many as a key remembers tokens of, so that all can be repeated
-safely."""
+"""The most writes in one request. A key remembers the tokens of this many writes, so the owners can
+recognise every write of a request that is repeated."""
 
 CANCELLED_SECONDS: Final = 1.0
 """A cancelled write holds up its key for this long at most: a few round trips between regions."""
@@ -107,7 +107,7 @@ class WriteOrder:
 
     def claim(self, names: list[bytes]) -> list[bool]:
         """Let later writes of these keys wait for a batch. Returns for each key whether the batch
-        has got it. It gets none that has a write under way."""
+        has got it. The batch does not get a key that already has an unanswered write."""
         claimed = self._claimed
         results = []
         for name in names:
@@ -154,12 +154,13 @@ class WriteOrder:
         if not requests[0]:
             del self._lines[name]
             return
-        # The increments of a failed batch are repeated at once, because their sum has no order.
+        # The increments of a failed batch are repeated concurrently, each in its own request,
+        # because their order does not change their sum.
         while line and all(map(_is_repeated_increment, (requests[0][0], line[0]))):
             if (write := line.popleft()).timer is not None:
                 self._waiting.end(write)
                 requests.append([write])
-        line.in_flight = len(requests)  # first, because one may be answered at once
+        line.in_flight = len(requests)  # set before sending, as a reply may come at once
         for writes in requests:
             self._send(writes)
 

@@ -5,8 +5,8 @@ them:
 
 1. The *working set* caches the rows in use. At a cold row it starts a *fetch* on another thread,
    and raises ``WouldBlock``, which ends the core's step.
-2. The member's waiting *line* keeps the message of that step, and calls ``fetch`` here for the
-   condition on which it waits.
+2. The member's waiting *line* keeps the message of that step. It calls this module's ``fetch`` to
+   get the condition on which the message waits.
 3. When the fetch ends, the gate wakes the message, and the line repeats its step.
 
 A record's *head* is its versions without their values. This module does no I/O, so the simulator
@@ -34,7 +34,8 @@ EXPIRY_SECONDS: Final = 1.0
 
 
 class _ForRow(e.WaitCondition):
-    """The wait for the fetch of a row. It also ends if the core no longer uses its store."""
+    """The condition on which a message waits for the fetch of a row. The wait also ends if the core
+    no longer uses its store."""
 
     def __init__(self, state: NodeState, *, is_fetching: bool) -> None:
         self._state = state
@@ -111,7 +112,8 @@ class ColdReadGate:
         wait = _ForRow(self._state, is_fetching=fetch is not None)
         if fetch is not None:
             fetch.waiters.append(partial(self._on_fetched, waiter.number, wait))
-        # The other rows of a batch are probably cold too. Writes need few of their values.
+        # The other rows of a batch are probably cold too, so fetch them now. But a batch of writes
+        # needs few of the old values, so for writes only heads and hints are fetched ahead.
         keys = waiter.keys
         if len(keys) > 1 and row >= END_OF_DATA:  # a hint, which is kept for another member
             target = split_hint_row(row)[0]
@@ -123,7 +125,7 @@ class ColdReadGate:
     def _on_fetched(self, number: int, wait: _ForRow) -> None:
         if waiter := self._line.waiters.get(number):
             # A read also waits for the fetches of its other rows. Otherwise a batch of gets would
-            # be repeated for each of them.
+            # be repeated once for each cold row.
             if not waiter.writes and (fetch := self._rows.last_fetch(waiter.keys)):
                 fetch.waiters.append(partial(self._on_fetched, number, wait))
                 return

@@ -1,8 +1,9 @@
 """A pool of threads that wait for the disk in place of the event loop.
 
-``start`` gives it a read, and a callback for the loop. The callbacks of finished reads, and those
-given to ``soon``, share one queue. The loop works through it in short rounds, so that other calls
-are served in between. Threads are started on demand, and end when they are idle.
+``start`` takes a read to run on a thread, and a callback to run on the loop afterwards. The
+callbacks of finished reads, and those given to ``soon``, share one queue. The loop works through it
+in short rounds, so that other calls are served in between. Threads are started on demand, and end
+when they are idle.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from dynamokv.util.real_time import perf_counter
 from dynamokv.util.threads import OwnThread
 
 THREADS_MAX: Final = 64
-"""Reads at once: the queue depth at which network disks reach their rate."""
+"""The most reads that run at once. Network disks need about this many to reach their full
+throughput."""
 
 IDLE_SECONDS: Final = 5.0
 """A thread ends after this time without work."""
@@ -34,8 +36,8 @@ class ReadPool:
     """The reading threads of one member.
 
     Attributes:
-        end_round: is called after the callbacks of each round, to send what they have led to. The
-            member's start sets it (``startup/cold_reads.py``).
+        end_round: is called after the callbacks of each round, to send the messages that they have
+            produced. ``startup/cold_reads.py`` sets it when the member starts.
     """
 
     end_round: _Action
@@ -60,7 +62,7 @@ class ReadPool:
         if self._threads:
             self._jobs.put((work, then))
         else:
-            # The process may start no thread. Then the loop reads, and waits for the disk.
+            # No thread could be started. So the loop does the read itself, and waits for the disk.
             self._loop.call_soon(self._run, work, then)
 
     def soon(self, action: _Action) -> None:

@@ -7,5 +7,5 @@
 ``gaps``          remembers key ranges without rows, so that scans skip runs of deleted ones.
 ``heads``         reads of a record's versions without their values.
 ``snapshots``     pauses the commits for a backup, and answers its requests.
-``images``        keeps atomic rows as they were in that pause.
+``images``        keeps the rows of atomic keys as they were in that pause, for the backup.
 """

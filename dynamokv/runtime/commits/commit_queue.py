@@ -62,7 +62,7 @@ LONE_BYTES = 32 * 1024
 """The largest row that counts as a small write. A disk syncs it about as fast as a smaller one."""
 
 QUEUED_WRITE_BYTES = 1024
-"""About the memory of a queued write and its answers, without the rows."""
+"""The approximate memory use of a queued write and its answers, without the rows."""
 
 _ACKNOWLEDGEMENTS = frozenset({Send, Written})
 """The released effects that only acknowledge a write: to a peer, or to this member's core."""
@@ -73,7 +73,7 @@ class CommitQueue(StoreView):
 
     The base class serves the core's reads. This class uses these of its attributes:
 
-    - ``staged`` has all rows whose write is unfinished, and ``_next_rows`` those of the next batch.
+    - ``staged`` has all rows whose write is unfinished. ``_next_rows`` has the next batch's rows.
     - ``_stored`` has the old rows that the next batch replaces. It reads a missing one on demand.
     - ``_cache`` is the cache of rows in front of the ``engine``, or None.
     - ``_heads`` reads records without their values, and ``_gaps`` has ranges without rows.
@@ -82,20 +82,20 @@ class CommitQueue(StoreView):
     for ``images`` and ``last_error``.
 
     Attributes:
-        release: gets the effects that a finished batch releases. It is set later, because it leads
-            to the core, which is built on this queue.
+        release: gets the effects that a finished batch releases. It cannot be an argument of the
+            constructor, because it calls the core, which is built after this queue.
         change_listener: the Merkle trees. They get the old and new rows of each applied batch.
         extender: adds rows to a batch that must change atomically with it: the saved Merkle trees.
         watched: the keys that have a watch. A write of one also releases ``Changed``.
         guard: refuses all batches once the store has lost its directory.
-        images: the copy-on-write of each snapshot for a backup, until it is deleted. Before a
-            batch, its ``keep`` copies the rows that the snapshot needs and the batch replaces.
-        is_paused: whether one of those snapshots lets no batch begin now.
+        images: one object for each existing snapshot for a backup. Before a batch is written, the
+            object's ``keep`` copies the rows that the snapshot needs and the batch would replace.
+        is_paused: whether one of those snapshots has paused the commits.
         last_error: the error of the last batch; empty if it succeeded.
         may_hang: the store is on a disk, so even a write without an fsync may block.
         answers_first: the runtime promises that after a job it sends the acknowledgements and calls
-            ``commit`` before it handles any other event. So the Merkle trees are updated only in
-            that ``commit``, and delay no acknowledgement.
+            ``commit`` before it handles any other event. The update of the Merkle trees can then be
+            put off until that ``commit``, so that it delays no acknowledgement.
     """
 
     release: Callable[[list[After]], None]
@@ -114,9 +114,11 @@ class CommitQueue(StoreView):
         self.failures = self._refusals = 0
         self.last_error = ""
         self._queue: list[Write] = []  # the writes of the next batch
-        self._lone_rows = 1  # the rows of a batch with one write, including one of the extender
-        # For the listener: the changes of the batch at the disk, those of an applied batch that it
-        # has yet to get, and the keys whose old rows could not be read.
+        # How many rows a batch with a single write has: 2 if the extender adds a row.
+        self._lone_rows = 1
+        # These are kept for ``change_listener``. ``_changes`` are the changes of the batch that is
+        # being written. ``_applied`` are those of a written batch, until the listener is told of
+        # them. ``_unreadable`` are the keys whose old rows could not be read.
         self._changes: Changes | None = None
         self._applied: Changes | None = None
         self._unreadable: list[bytes] = []
@@ -141,13 +143,14 @@ class CommitQueue(StoreView):
     # --- 2. make a batch --------------------------------------------------------------------------
 
     def commit(self) -> None:
-        """Write the queued batch, unless a job is running. When that ends, it commits again."""
+        """Write the queued batch, unless a job is running. In that case, the end of the job calls
+        this method again."""
         if self._applied is not None:
             self._tell_listener()  # of the batch before, whose acknowledgements are sent by now
         if not self._queue:
             self._stored.clear()
         if (cache := self._cache) is not None and cache.added_bytes > cache.added_bytes_max:
-            cache.trim()  # here, because no step of the core is using its rows
+            cache.trim()  # safe here, because no step of the core is using cached rows
         if not self._queue or self._busy or self._closed or (self.images and self.is_paused()):
             return
         writes = self._queue
@@ -234,7 +237,7 @@ class CommitQueue(StoreView):
     # --- 3. write it ------------------------------------------------------------------------------
 
     def _apply(self, rows: list[Row], synced: bool) -> str:
-        """Write a batch, which may block, as may the guard. Returns the error text."""
+        """Check the directory and write a batch. Both may block. Returns the error text."""
         try:
             if self.guard is not None and (loss := self.guard.check()):
                 raise StorageError(loss)
@@ -255,12 +258,13 @@ class CommitQueue(StoreView):
             self._stored.clear()  # a task may have deleted these rows
         released = [] if writes is None else self._outcomes(writes, error)
         self.staged = dict(self._next_rows)
-        # Callers wait for acknowledgements, so these need not wait for the listener. Anything else
-        # might look at the Merkle trees.
+        # If only acknowledgements follow, they go out before the listener is told, because callers
+        # are waiting for them. Anything else might read the Merkle trees, so the trees must be
+        # updated first.
         only_answers = self.answers_first and _ACKNOWLEDGEMENTS.issuperset(map(type, released))
         if not only_answers or self._at_rest or self._tasks or self._flush_wanted:
             self._tell_listener()
-        # Before the release, which may start the next batch.
+        # Run the waiting actions and tasks before ``release``, which may start the next batch.
         if self._at_rest or self._tasks:
             actions = self._at_rest
             self._at_rest = []
@@ -277,7 +281,7 @@ class CommitQueue(StoreView):
         """Count a batch that was applied or refused. Returns the effects to release."""
         self.commits += 1
         # ``_gaps`` caches the key ranges that have no rows, and this batch may have filled some.
-        # So the walk that is under way, its ``learner``, may add no further ones.
+        # So a scan that is under way (the ``learner``) may no longer record ranges as empty.
         self._gaps.learner = None
         if self._gaps.known:
             self._gaps.split(self.staged)
@@ -293,7 +297,8 @@ class CommitQueue(StoreView):
         if self.watched:
             keys = [key for write in writes for key, _ in write.rows if key in self.watched]
             if keys:
-                # First, or a watch could confirm the old record after the acknowledgement.
+                # ``Changed`` goes before the acknowledgements. Otherwise a watch could still report
+                # the old record as current after the write was acknowledged.
                 released.append(Changed(keys=keys))
         for write in writes:
             if write.then is not None:
@@ -340,8 +345,9 @@ class CommitQueue(StoreView):
             action()
 
     def probe(self, look: Callable[[], None]) -> None:
-        """Find out whether an idle disk hangs: run ``look`` as a job, so that ``disk_waits`` shows
-        it until it ends. The job counts as no commit, and leaves ``last_error`` as it is."""
+        """Find out whether an idle disk hangs: run ``look``, an access to the disk, as a job.
+        ``disk_waits`` shows the job until it ends. The job does not count as a commit, and leaves
+        ``last_error`` as it is."""
         if self.idle and not self._closed:
             self._busy = True
             self._probes += 1
@@ -400,7 +406,8 @@ class CommitQueue(StoreView):
 
     def _after_sync(self, work: Callable[[], str], changes: Sequence[Range]) -> Callable[[], str]:
         """Wrap ``work`` on these ranges, so that it first syncs all earlier batches, and the rows
-        that the extender adds. Otherwise a crash could keep the work and lose those rows."""
+        that the extender adds. Otherwise, after a crash, the store could have the result of
+        ``work`` without those earlier rows."""
         # A *bypass* is a change of rows outside any batch, which the Merkle trees do not see.
         rows = [] if self.extender is None else self.extender.rows_before_bypass(changes)
         if not rows and not self._has_unsynced:
@@ -427,7 +434,7 @@ class CommitQueue(StoreView):
         return not self._busy and not self._queue
 
     def backlog_bytes(self) -> int:
-        """About the memory of the writes that wait for the next batch."""
+        """The approximate memory use of the writes that wait for the next batch."""
         rows_bytes = sum(len(key) + len(row or b"") for key, row in self._next_rows)
         return rows_bytes + QUEUED_WRITE_BYTES * len(self._queue)
 
@@ -445,8 +452,8 @@ class CommitQueue(StoreView):
     # --- where jobs run ---------------------------------------------------------------------------
 
     def run_aside(self, work: Callable[[], None], result: Callable[[str], After]) -> None:
-        """Run blocking work that does not change the store, beside the jobs. Then release
-        ``result`` of its error text."""
+        """Run blocking work that does not change the store, beside the jobs. Then call ``result``
+        with the work's error text, and release the effect that it returns."""
         self.read_aside(work, lambda error: self.release([result(error)]))
 
     def read_aside(self, work: Callable[[], None], on_end: Callable[[str], None]) -> None:
@@ -454,7 +461,7 @@ class CommitQueue(StoreView):
         self._start_aside((partial(_failure, work), on_end))
 
     def _start(self, job: Job) -> None:
-        """Run the first half of the job where it may block, and then the second on the loop."""
+        """Run the job's work where it may block, and then run its callback on the loop."""
         raise NotImplementedError
 
     def _start_batch(self, job: Job, *, waits: bool, is_lone: bool) -> None:

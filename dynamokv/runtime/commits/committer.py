@@ -38,13 +38,14 @@ from dynamokv.util.resources import start_thread
 from dynamokv.util.threads import OwnThread
 
 QUICK_SECONDS: Final = 0.002
-"""A disk whose average sync takes longer gets no inline syncs."""
+"""If the disk's average fsync takes longer than this, the loop's thread does no fsync itself."""
 
 SMOOTHING: Final = 8
 """The average is taken over about this many syncs."""
 
 STUCK_SECONDS: Final = 0.05
-"""Time between two looks of the watchdog. A stuck disk stops the loop for twice that at most."""
+"""The time between two checks by the watchdog. A stuck disk stops the loop for at most twice this
+time."""
 
 _WATCH: Final[Callable[[], str]] = str
 """A sentinel in the queue of jobs, which wakes the commit thread to act as the watchdog."""
@@ -54,8 +55,8 @@ class Committer(CommitQueue):
     """The write path of a real member. Raises ``ResourceExhausted`` if no thread can be started.
 
     Attributes:
-        on_job_done: called when a job is done and its effects are released. It sends what these
-            have queued, in the same round of the loop.
+        on_job_done: called when a job is done and its effects are released. It sends the messages
+            that those effects have queued, in the same round of the loop.
     """
 
     on_job_done: Callable[[], None]
@@ -100,7 +101,8 @@ class Committer(CommitQueue):
         shared = self._shared
         loop = self._own_loop
         # The member answers nothing during an inline sync. So recent syncs must have been quick,
-        # and the disk must have been idle for as long as a sync takes. Under load it never is.
+        # and the disk must have been idle for as long as a sync takes. Under load, the disk is
+        # never idle for that long.
         is_quick = not waits or (
             is_lone
             and shared.sync_seconds < min(QUICK_SECONDS, perf_counter() - shared.ended)
@@ -109,7 +111,7 @@ class Committer(CommitQueue):
         if loop is None or loop.job or not is_quick:
             shared.jobs.put(partial(shared.write, work, waits))
             return
-        # The loop runs its ``job`` after this round, and then the callback that this returns.
+        # The loop runs its ``job`` after this round, and then the callback that the job returns.
         loop.job = partial(self._write_inline, work, waits)
         if shared.watched is None:
             shared.watched = loop
@@ -202,9 +204,10 @@ class _CommitThreadState:
         jobs: work for the thread. ``None`` ends it.
         result: the error text of the last job.
         pipe: gets a byte after each job of the thread, which wakes the loop.
-            ``call_soon_threadsafe`` would take both threads twice the time.
+            ``call_soon_threadsafe`` would cost both threads twice as much time.
         sync_seconds, ended: the average duration of a sync, and when the last batch ended.
-        watched: the loop, for as long as it keeps writing inline.
+        watched: the loop that the watchdog watches. It is set for as long as the loop keeps writing
+            inline.
     """
 
     pipe: tuple[int, ...] = ()

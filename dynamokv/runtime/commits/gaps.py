@@ -11,7 +11,8 @@ them.
 Rules:
     - A write splits its gap. Each part gets half of the cost, and cheap parts are forgotten.
       Otherwise a queue that fills again would have a gap between every two rows.
-    - A walk adds no gap once a write has ended or another walk has begun: its rows may be outdated.
+    - A walk adds no further gap once a write has ended or another walk has begun, because what it
+      has read may be outdated by then.
 """
 
 from __future__ import annotations
@@ -66,7 +67,8 @@ class Gaps:
                 start, _ = self.known[high]
             if low >= high:
                 continue
-            # From here on, ``low`` or ``high`` follows the walk, to where the next gap may begin.
+            # From here on, ``low`` (in reverse, ``high``) marks where the present run of deleted
+            # rows began, and ``cost`` adds up that run. A costly run becomes a gap.
             cost = 0.0
             since = timer() if timer else 0.0
             for key, row in read(low, high, reverse=reverse):
@@ -90,12 +92,12 @@ class Gaps:
             self._learn(token, low, high, cost)
 
     def split(self, keys: Iterable[bytes]) -> None:
-        """These keys may have rows now."""
+        """Cut these keys out of their gaps, because they may have rows now."""
         for key in keys:
             self.forget(key, key + b"\0")
 
     def forget(self, start: bytes, end: bytes) -> None:
-        """This range may have rows now."""
+        """Cut this range out of all gaps, because it may have rows now."""
         while near := self._overlapping(start, end):
             low = near[0]
             high, cost = self._pop(low)
@@ -111,7 +113,8 @@ class Gaps:
         return starts[at : bisect_left(starts, end, at)]
 
     def _learn(self, token: object, start: bytes, end: bytes, cost: float) -> bool:
-        """Merge an empty range with the gaps that it touches. Returns whether it is in a gap."""
+        """Note a range without rows, and merge it with the gaps that it touches. Returns whether
+        the range is now part of a gap."""
         if token is not self.learner:
             return False
         at = bisect_left(self._starts, start)

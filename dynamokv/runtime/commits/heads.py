@@ -24,7 +24,8 @@ from dynamokv.storage.walks import has_own, walk
 
 
 class WholeRows:
-    """For an engine that cannot cut rows: a whole record begins with its head too."""
+    """Reads heads from an engine that cannot cut rows. It returns whole records, which serve as
+    well, because each begins with its head."""
 
     def __init__(self, engine: StorageEngine) -> None:
         self._engine = engine
@@ -56,7 +57,9 @@ class CutRows:
         if not snapshot:  # later writes may show, so a row may be gone at its second read
             completed: Iterator[Row] = filter(itemgetter(1), _completed(rows, self._engine.get))
         else:
-            # A get might see a later write. This second scan reads nothing unless it is needed.
+            # A cut record cannot be completed by ``get``, which might see a later write. So a
+            # second scan, of whole records, is opened now. It reads nothing until a record is
+            # needed.
             whole = self._engine.scan(start, end)
             completed = _completed(rows, lambda key: next(row for at, row in whole if at == key))
         return cast("Iterator[tuple[bytes, bytes]]", completed)

@@ -3,7 +3,7 @@ between two batches of writes, the *cut*.
 
 A backup reads for a long time, while writes go on. If it read the present rows, it could save one
 half of a transaction. So before a batch first changes an atomic row after the cut, the store gets a
-copy of it: its *image*, whose key is a prefix and the row's key. ``keep`` is called before each
+copy of it: its *image*, whose key is the row's key with a prefix. ``keep`` is called before each
 batch, and ``records`` and ``heads`` read for the backup. All may wait for the disk, so they run off
 the event loop, and beside each other.
 
@@ -16,8 +16,8 @@ Rules:
     - Listings include the images. Otherwise the backup would lack keys that were removed after the
       cut.
     - Images are rows, so any engine can keep them. They are never synced: a restart ends them.
-    - Trouble ends the snapshot, and never a write. ``loss`` is set before the batch is applied, so
-      a read is correct if ``loss`` is still unset afterwards.
+    - An error or a lack of room ends the snapshot, and never fails a write. ``loss`` is set before
+      the batch is applied, so a read is correct if ``loss`` is still unset afterwards.
 """
 
 from __future__ import annotations
@@ -49,26 +49,28 @@ log = get_logger("dynamokv.storage")
 PAGE_ROWS: Final = 512
 PAGE_BYTES: Final = MiB
 PAGE_SECONDS: Final = 0.05
-"""A read ends at the first of these bounds, but takes at least one row. The time is for cold disks.
-Images are also written in pieces of that size."""
+"""One read for the backup ends when it reaches any of these three bounds, but takes at least one
+row. The time limit matters when the rows have to come from a slow disk. Images are also written in
+pieces of about ``PAGE_BYTES``."""
 
 FREE_SHARE_MIN: Final = 1 / 16
-"""Images may take half of a store's free room. The snapshot ends before a batch would leave less
-than this share of the store's bound free, so that no write is refused because of images: a store
-refuses cache entries when 1/20 is left."""
+"""Images may take half of a store's free room. The snapshot also ends before a batch would leave
+less than this share of the store's size limit free. A store begins to refuse cache entries when
+only 1/20 is free, so with this margin no write is refused because of images."""
 
 READ_SECONDS_MAX: Final = 2.0
-"""The longest that a batch waits for the reads of its images. They follow one another, so a large
-batch on a cold disk would outlast the timeouts of its writes."""
+"""The longest that a batch waits for the reads of its images. Those reads run one after another, so
+without a limit a large batch on a slow disk could outlast the timeouts of its writes."""
 
 VOLUME_RESERVE_BYTES: Final = 256 * MiB
 """If an engine reports no bound, images may take half of what its volume has free beyond this."""
 
 UNMEASURED_BYTES_MAX: Final = 256 * MiB
-"""The most images in a store that has neither a bound nor a directory."""
+"""The most bytes of images in a store that has neither a size limit nor a directory."""
 
 SKIPPED_ROWS_MAX: Final = 8
-"""Keys that are further apart than this are looked up one by one, and not in a scan."""
+"""Once a scan for some keys has passed this many unwanted rows in a row, it ends, and the remaining
+keys are looked up one by one."""
 
 
 class PageBudget:
@@ -89,7 +91,8 @@ class PageBudget:
         return self._rows <= 0 or self._bytes <= 0 or self._clock() >= self._until
 
     def take(self, rows: Iterator[Row], end: bytes) -> tuple[list[Row], bytes]:
-        """The first of these rows, at least one, and the key that follows them, or ``end``."""
+        """Take rows until the budget is used up, but at least one. Returns them and the key of the
+        next row, or ``end`` if no row is left."""
         taken: list[Row] = []
         for key, row in rows:
             if taken and self.is_full:
@@ -103,15 +106,15 @@ class Images:
     """The images of one snapshot.
 
     Args:
-        partitions: those that the snapshot has.
+        partitions: the partitions that the snapshot covers.
         clears: the ring's clear marks at the cut, which hide the keys of cleared caches.
-        directory: that of the store, if it has one.
+        directory: the store's directory, if it has one.
 
     Attributes:
-        prefix: of the keys of its images.
+        prefix: the prefix of the keys of its images.
         is_cut: the cut has passed. A backup pauses the commits, and ``snapshots.py`` sets this once
             the batch that was under way has ended. That batch belongs to the snapshot.
-        size_bytes: of its images, with their keys.
+        size_bytes: the size of its images, with their keys.
         loss: why the snapshot has ended; false while it has not.
     """
 
@@ -140,7 +143,7 @@ class Images:
         self._clock = clock
 
     def lose(self, loss: SnapshotLoss) -> None:
-        """End the snapshot. The first reason stays."""
+        """End the snapshot. If it has ended already, the earlier reason is kept."""
         self.loss = self.loss or loss
 
     def before_bypass(self, changes: Sequence[Range]) -> None:
@@ -182,7 +185,8 @@ class Images:
                 until = self._clock() + left
                 if self.loss:
                     return
-        if images or self.size_bytes:  # other rows may need the room of the images too
+        # Even without new images, this batch may need the room that the existing images take.
+        if images or self.size_bytes:
             self._store(images, size_bytes, batch)
 
     def _store(self, images: list[Row], size_bytes: int, batch: Sequence[Row]) -> None:
@@ -206,7 +210,8 @@ class Images:
     # --- for the backup ---------------------------------------------------------------------------
 
     def records(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """The records of the first of these keys at the cut. That of a missing row is empty."""
+        """The records that these keys had at the cut, for as many of the keys, in their order, as
+        fit into one page. A missing row has an empty record."""
         page = PageBudget(self._clock)
         found = dict[bytes, bytes]()
         for key, row in self._present(keys):
@@ -221,7 +226,8 @@ class Images:
 
     def _present(self, keys: Sequence[bytes]) -> Iterator[Row]:
         """The present rows of these keys. The LSM engine caches what ``get`` reads, so neighbours
-        are read in a scan. Otherwise a backup would push the application's rows out."""
+        are read in a scan. Otherwise a backup would push the application's rows out of that
+        cache."""
         engine = self._engine
         for _, group in groupby(keys, row_keys.partition_of):
             run = [*group]
@@ -239,8 +245,9 @@ class Images:
             yield from ((key, engine.get(key)) for key in left)
 
     def heads(self, partitions: Sequence[int], start: bytes) -> tuple[dict[bytes, bytes], bytes]:
-        """The first atomic rows of these partitions at the cut, from ``start`` on and without their
-        values; and the start of the next page, which is empty after the last."""
+        """Read one page of the atomic rows that these partitions had at the cut, from ``start`` on
+        and without their values. Returns the rows and the key at which the next page starts. That
+        key is empty after the last page."""
         prefix = self.prefix
         found = dict[bytes, bytes]()
         row_budget = PageBudget(self._clock)

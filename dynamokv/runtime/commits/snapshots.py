@@ -16,17 +16,20 @@ A backup takes these steps:
 ``END``                  close the snapshot. One that ends for any other reason is *lost*
 
 Rules:
-    - A paused member begins no batch. Otherwise a backup could have a write without an earlier one.
+    - A paused member begins no batch of writes. Otherwise a backup could contain a write, but lack
+      an earlier write that it depends on.
     - A pause ends by itself, and its snapshot with it. So a dead backup blocks nobody for long, and
       a wrong clock only causes a retry. Pauses that overlap share one limit.
     - The member chooses the snapshot's id. Otherwise a repeated ``PAUSE`` could be mistaken for the
       first one.
-    - If this member's copy may not count in Paxos, as when it may have lost writes, it does not
-      count for a snapshot either.
-    - A snapshot *pins* its partitions: the rows of one that moves away are deleted only after its
-      end. So no move waits for a backup, and no move ends a snapshot. A store that is short of room
-      pins nothing, because that room may be what the move is for.
-    - The images of a snapshot are deleted when it ends, and those of an earlier run at the start.
+    - If this member's copy is not trusted in Paxos, for example because it may have lost writes, it
+      does not count for a snapshot either.
+    - A snapshot *pins* its partitions: if a partition moves to another member, its rows are deleted
+      here only after the snapshot has ended. So no move waits for a backup, and no move ends a
+      snapshot. A store that is short of room pins nothing, because the purpose of the move may be
+      to free room.
+    - The images of a snapshot are deleted when it ends, and images left from before a restart are
+      deleted when the member starts.
 """
 
 from __future__ import annotations
@@ -59,22 +62,24 @@ Later: TypeAlias = Callable[[float, Callable[[], None]], None]
 """Runs an action on the loop after some seconds, and then sends messages and commits."""
 
 OPEN_MAX: Final = 4
-"""Each open snapshot copies each changed row. A further one ends the one that was asked least
-recently, whose backup is most likely dead."""
+"""The most snapshots that may be open, because each of them copies every changed row. If one more
+is opened, the snapshot that has gone longest without a request is ended: its backup is most likely
+dead."""
 
 LOSSES_KEPT: Final = 16
-"""The ended snapshots whose backups can still learn the reason."""
+"""For how many ended snapshots the reason is kept, so that their backups can be told."""
 
 REVIEW_SECONDS: Final = 1.0
 """Time between two checks of an open snapshot."""
 
 PINNING_SHARE_MAX: Final = 3 / 4
-"""A store pins partitions while it uses at most this share of its room. The rest is for those that
-move to it meanwhile."""
+"""A store pins partitions while it uses at most this share of its room. The rest is kept for
+partitions that move to this member meanwhile."""
 
 SWEEP_SECONDS: Final = 0.005
 SWEEP_RETRY_SECONDS: Final = 10.0
-"""Time for the writes between two pages of deleted images, and after a page that has failed."""
+"""Images are deleted page by page. ``SWEEP_SECONDS`` is the pause between two pages, which leaves
+time for writes. ``SWEEP_RETRY_SECONDS`` is the pause after a page has failed."""
 
 _UNFIT_REASONS: Final = (eligibility.JUST_STARTED, eligibility.REFUSING, *eligibility.PROPOSE)
 """The reasons for which this member's copy does not count for a snapshot."""
@@ -84,9 +89,10 @@ class Snapshot:
     """One open snapshot.
 
     Attributes:
-        partitions, ring_version: those of this member at the pause.
+        partitions, ring_version: this member's partitions and ring version at the pause.
         fingerprints: by partition, its hash at the cut; ``UNKNOWN`` where there is none.
-        has_clears: the ring had clear marks at the pause. Then no fingerprint is taken.
+        has_clears: at the pause, the ring had clear marks, which hide the keys of cleared caches.
+            Then no fingerprint is taken.
         asked_at: the monotonic time of the backup's last step.
         paused_until: when its pause runs out; None once it is resumed.
     """
@@ -115,7 +121,7 @@ class Snapshots:
     """The snapshots of one member.
 
     Attributes:
-        directory: that of the store, if it has one.
+        directory: the store's directory, if it has one.
     """
 
     def __init__(
@@ -158,8 +164,8 @@ class Snapshots:
                 self._queue.at_rest(partial(self._read, origin, snapshot, request))
 
     def close(self) -> None:
-        """The member shuts down, so its last writes must not wait. Its next start deletes the
-        images."""
+        """End all snapshots, so that no pause delays the last writes of a member that shuts down.
+        Its next start deletes the images."""
         self._is_closed = True
         for snapshot in [*self._open.values()]:
             self._end(snapshot, SnapshotLoss.UNFIT)
@@ -178,7 +184,7 @@ class Snapshots:
         # The queue shows each batch to these images first, so that they can copy the old rows.
         queue.images += (snapshot.images,)
         self._pin()
-        # ``lose`` only records a reason, of which the first stays. ``_review`` then ends the
+        # ``lose`` only records why the snapshot must end. ``_review`` then ends the
         # snapshot.
         if self._is_closed or state.ring.topology is None or request.member != state.node_id:
             snapshot.images.lose(SnapshotLoss.UNFIT)
@@ -192,9 +198,9 @@ class Snapshots:
         return snapshot
 
     def _review_pauses(self) -> bool:
-        """End the snapshots whose pause has run out, and return whether any still lets no batch
-        begin. It looks at the clock, because timers do not run in a long round of the application's
-        loop."""
+        """End the snapshots whose pause has run out, and return whether any snapshot still pauses
+        the commits. It looks at the clock, because timers do not run in a long round of the
+        application's loop."""
         is_paused = False
         for snapshot in [*self._open.values()]:
             if snapshot.paused_until is not None and self._now() >= snapshot.paused_until:
@@ -206,7 +212,8 @@ class Snapshots:
         return is_paused
 
     def _cut(self, snapshot: Snapshot) -> None:
-        """No batch is under way, so the Merkle trees describe the rows of the snapshot."""
+        """Mark the cut, and take the fingerprints. No batch is under way now, so the Merkle trees
+        describe exactly the rows of the snapshot."""
         state = self._state
         snapshot.images.is_cut = True
         if not (snapshot.images.loss or snapshot.has_clears):
@@ -318,7 +325,8 @@ class Snapshots:
         return not images.loss
 
     def _end(self, snapshot: Snapshot, loss: SnapshotLoss) -> None:
-        """``loss`` is ``NOT_OPEN`` if its backup has ended it."""
+        """End a snapshot, and delete its images. ``loss`` is the reason: ``NOT_OPEN`` if the backup
+        itself has asked for the end."""
         if self._open.pop(snapshot.id, None) is None:
             return
         self._pin()
@@ -351,7 +359,8 @@ class Snapshots:
         self._later(0, partial(self._sweep, IMAGES, END_OF_IMAGES, lambda: None))
 
     def _sweep(self, start: bytes, end: bytes, on_done: Callable[[], None]) -> None:
-        """Delete a page of the images of ended snapshots between two batches, and go on."""
+        """Between two batches, delete one page of the images of ended snapshots. Then schedule the
+        next page."""
         queue = self._queue
         following = start
 

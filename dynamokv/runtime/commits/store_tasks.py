@@ -9,9 +9,10 @@ wait for the disk, and so leaves it to the commit queue:
 
 Both report an exception as an error text, which is empty after a success.
 
-The ranges of a change are announced in two ways. Those given to ``add_task`` are for the queue: it
-makes earlier writes durable before the call, and refreshes its cached rows afterwards. Those in
-``queue.changing`` are for the core, which can ask whether a drop or an install is still pending.
+The key ranges that a call will change are announced in two places. They are passed to ``add_task``,
+so that the queue makes earlier writes durable before the call, and refreshes its cached rows
+afterwards. They are also listed in ``queue.changing``, so that the core can ask whether rows there
+are about to be dropped or filled.
 """
 
 from __future__ import annotations
@@ -80,8 +81,9 @@ class StoreTasks:
             self._queue.add_task(self._engine.taken_in)
 
     # A *stream* moves rows in bulk. The sender reads them as encoded *blocks*. The receiver builds
-    # an SSTable from some blocks, and installs or discards it before it builds the next. Each
-    # effect but the last is answered by exactly one event, whatever the engine raises.
+    # an SSTable from some blocks, and installs or discards it before it builds the next. Each of
+    # these effects except ``DiscardTable`` is answered by exactly one event, whatever the engine
+    # raises.
 
     def _read(self, effect: e.ReadBlock) -> None:
         result = e.BlockRead(peer=effect.peer, id=effect.id, block=None)

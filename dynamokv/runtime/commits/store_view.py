@@ -31,8 +31,9 @@ from dynamokv.runtime.working_set.rows import DiskWorkingSet
 from dynamokv.storage.lsm.engine import LSMEngine
 
 KEPT_ROW_BYTES = 4096
-"""Of a larger row that a write builds on, only the head is kept. A batch of deletes would otherwise
-hold all the values that it deletes."""
+"""The old row that a write builds on is kept until the write's batch begins. If it is larger than
+this, only its head is kept. A batch of deletes would otherwise hold all the values that it
+deletes."""
 
 
 class _StoredRows(dict[bytes, bytes | None]):
@@ -56,7 +57,7 @@ class StoreView:
 
     Attributes:
         visible, visible_head: the applied record of a key, or its head.
-        cached: ``visible``, for any thread.
+        cached: like ``visible``, but any thread may call it.
         quarantined: returns the ranges that the engine cannot read, because files are damaged.
         staged: the rows whose write is queued or under way.
         on_stage: if set, it gets the rows of each ``stage``.

@@ -50,6 +50,7 @@ def _faults(engine: object) -> Iterator[str]:
 
 
 def _has(engine: object, name: str) -> bool:
-    """A subclass of ``StorageEngine`` inherits empty methods, which do not count."""
+    """Whether the engine has this attribute. The empty methods that a subclass inherits from
+    ``StorageEngine`` do not count."""
     empty = vars(StorageEngine).get(name, NotImplemented)
     return hasattr(engine, name) and inspect.getattr_static(engine, name, None) is not empty

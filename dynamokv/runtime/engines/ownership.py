@@ -3,9 +3,10 @@ find no rows in it, and its member would serve as a new, empty one.
 
 Rules:
     - A directory with a *mark*, a file that names its engine, refuses an engine of another name.
-    - An engine that finds no member's identity in its own files is refused if other files in the
-      directory hold one. This protects directories that have no mark, and tells apart two engines
-      of one name. It also makes it safe to delete the mark after a class was renamed.
+    - Every member's store has a row with the member's identity. An engine that finds no such row in
+      its own files is refused if other files in the directory hold one. This protects directories
+      that have no mark, and tells apart two engines of one name. It also makes it safe to delete
+      the mark after a class was renamed.
     - Unknown files alone are no reason to refuse: applications keep their own in the directory.
     - Both checks come before the engine opens, if they can. If they cannot, a refused engine may
       leave the files of an empty store, but never its mark.
@@ -140,9 +141,9 @@ class EngineClaim:
                 break
             if _has_identity(path):
                 return f"{path.relative_to(directory)} has a member's rows"
-        # A member that runs leaves the file ``STAMP``, so beside unknown files that suggests a
-        # store. But not if the member has set its store aside, into a folder ``removed*``.
-        # ``owner_of`` is None for a file that cannot be seen.
+        # A member that runs leaves the file ``STAMP``. If that file is there, the unknown files are
+        # probably the member's store. That does not hold if the member has set its store aside,
+        # into a folder ``removed*``. ``owner_of`` is None for a file that cannot be seen.
         is_unexplained = size_bytes and not self._is_marked and not any(directory.glob("removed*"))
         if is_unexplained and owner_of(directory / STAMP) is not None:
             return f"{STAMP} shows that a member has run there"
@@ -150,7 +151,7 @@ class EngineClaim:
 
 
 def _finds_member(engine: StorageEngine) -> bool:
-    """Whether the engine has a member's store. One that reports damage, or lost writes
+    """Whether the engine has a member's store. An engine that reports damage, or lost writes
     (``forgot``), has found its own files."""
     try:
         return engine.get(IDENTITY_ROW) is not None or engine.forgot

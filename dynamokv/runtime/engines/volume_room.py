@@ -1,12 +1,13 @@
-"""Estimates how much data a member can store, if its engine has no size limit of its own: the size
-of the store, and what its volume has free.
+"""Estimates how much data a member can store, if its engine has no size limit of its own. The
+estimate is the size of the store plus the free space on its volume.
 
-The ring uses that to decide whether a partition may move to this member. It does not limit puts,
-which go on until the engine refuses them.
+The ring uses the estimate to decide whether a partition may move to this member. It does not limit
+puts, which go on until the engine refuses them.
 
 Rules:
-    - The same *headroom* stays free on the volume as with the default engine. A compaction may
-      rewrite all of a small store, and RocksDB takes no further write once it has met a full disk.
+    - Some space, the *headroom*, stays free on the volume, as with the default engine. It is needed
+      because a compaction may rewrite all of a small store, and RocksDB takes no further write once
+      it has met a full disk.
     - The engine is asked for its size only when the free space has changed, because ``stats`` may
       count every row.
 """
@@ -23,7 +24,7 @@ from dynamokv.storage.lsm import space
 
 CHANGE_SHARE: Final = 1 / 64
 """The engine is asked again when the free space has changed by this share of the store's size.
-A smaller change counts as growth or shrinking of the store."""
+For a smaller change, the store is assumed to have grown or shrunk by that amount."""
 
 
 class VolumeRoom:

@@ -41,13 +41,15 @@ from dynamokv.wire.messages.atomic import READ
 from dynamokv.wire.schema import is_write
 
 LOOK_SECONDS = 5.0
-"""Sampling lasts this long after a question: longer than an asker waits for a silent member."""
+"""Sampling goes on for this long after a question. That is longer than an asker waits for a member
+that does not answer, so such a member does not interrupt the sampling at the others."""
 
 ASKERS_MAX: Final = 16
 REPORTERS_MAX: Final = 4096
 
 BLAMES_PER_SAMPLE: Final = 8
-"""Slow calls that get their cause in one round of the loop, which is busy when there are many."""
+"""The most slow calls whose cause is looked up in one round of the loop. The limit is low, because
+the loop is already busy when many calls are slow."""
 
 
 class _Asker:
@@ -113,7 +115,8 @@ class MemberObserver(CallObserver):
             asker.counts["local"].add(*report)
 
     def _on_message(self, effect: Observe) -> None:
-        """The core passes on what only the runtime can answer: questions, backups, and reports."""
+        """Handle a message that the core leaves to the runtime: an ``Inspect``, a request of a
+        backup, or a client's report."""
         origin, message = effect
         if type(message) is wire.Inspect:
             state = self._runtime.core.state
@@ -130,7 +133,8 @@ class MemberObserver(CallObserver):
         """Sample the waits, find the causes of new slow calls, and forget askers that have gone."""
         # ``sample`` returns the seconds until the next tick, which are more on an idle member.
         self._runtime.background.intervals["waits"] = self._waits.sample()
-        # If slow calls fill their queue, most are dropped anyway, and the process has no time.
+        # If slow calls nearly fill their queue, look up only one cause. Most of them will be
+        # dropped anyway, and the process is short of time.
         waiting = len(self._unreported)
         is_flooded = waiting > SLOW_CALLS_MAX - BLAMES_PER_SAMPLE
         for _ in range(1 if is_flooded else min(waiting, BLAMES_PER_SAMPLE)):

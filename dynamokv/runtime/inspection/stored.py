@@ -6,8 +6,9 @@ holds one of these:
 
 - an ordinary value with its siblings. Its first bytes show whether it is a set, or may be evicted;
 - a counter, whose siblings are its *parts*;
-- an atomic value, the *register*. A transaction may *hold* it by an *intent*, and a large one only
-  names its *parts*, which are other rows. An *item* is an atomic key of an ordered bucket.
+- an atomic value, the *register*. A transaction may *hold* it by storing an *intent*, the write
+  that it plans. The row of a large value only names the value's *parts*, which are other rows. An
+  *item* is an atomic key of an ordered bucket.
 
 Rules:
     - Rows are read directly from the store, without the coordinator or the read table. So nothing
@@ -49,10 +50,12 @@ from dynamokv.wire.messages.inspection import Inspect, InspectTopic, RowKind
 
 PAGE_ROWS: Final = 128
 PAGE_BYTES: Final = MiB // 2
-"""The rows of one page, which keep the event loop busy for about a millisecond."""
+"""The most rows and bytes in one page. Reading a page keeps the event loop busy for about a
+millisecond."""
 
 ITEM_PAGE_ROWS: Final = 4 * PAGE_ROWS
-"""Ordered items cannot be sampled, so their pages are larger."""
+"""Pages of ordered items are larger, because their sizes cannot be estimated from a sample, so all
+of them have to be read."""
 
 _COUNTER_PARTS: Final = {SHARE: "share", BASE: "base", RESET: "reset"}
 
@@ -145,7 +148,8 @@ def _describe_key(core: MemberNode, request: Inspect) -> dict[str, Any]:
 
 
 def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any]]:
-    """The siblings of a record, newest first. Of an atomic key, only one counts."""
+    """The siblings of a record, newest first. For an atomic key, only the latest version is
+    returned."""
     versions = records.newest_first(record)
     now_ms = state.clock.wall_ms()
     if _key_kind(key) is KeyKind.COUNTER:
@@ -173,7 +177,8 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
 
 
 def _counter_state(record: bytes, now_ms: int) -> str:
-    """The ``state`` of a whole counter. A deleted one may have a live part: its reset."""
+    """The ``state`` of a whole counter. Its parts do not show that directly: a deleted counter may
+    still have a live part, which records the reset."""
     parts = CounterParts.of(record)
     if parts.count(now_ms):
         return "value"
@@ -194,7 +199,8 @@ def _described(version: Version, now_ms: int) -> dict[str, Any]:
 
 
 def _hints(state: NodeState, key: bytes) -> dict[bytes, float]:
-    """By the member that has missed a write of this key: since when."""
+    """For each member that has missed a write of this key, the time since which a hint waits for it
+    here."""
     rows = (row_keys.hint_row(target, key) for target in state.hints.by_target)
     hints = [StoredHint.read(at, row) for at in rows if (row := state.reader.visible(at))]
     return {hint.target: hint.since_ms / 1000 for hint in hints}
@@ -234,7 +240,8 @@ def _rows_of_range(state: NodeState, start: bytes, end: bytes) -> Iterator[tuple
 
 
 def _shows_its_kind(key: bytes, head: bytes) -> bool:
-    """Whether the beginning of a record is enough for ``_row_kind``: it has its one value's tag."""
+    """Whether the beginning of a record is enough for ``_row_kind``. It is if the record has a
+    single ordinary value, and the beginning includes the bytes that show the value's type."""
     start = records.only_value(head) or b""
     has_tag = len(start) >= max(len(SET_HEADER), len(evictable.HEADER))
     return has_tag and not row_keys.is_atomic_row(key) and _key_kind(key) is not KeyKind.COUNTER
@@ -264,8 +271,9 @@ def _row_counts(state: NodeState, _: Inspect) -> dict[str, Any]:
 
 def _live_keys(state: NodeState, request: Inspect) -> dict[str, Any]:
     """For each partition, the number of a bucket's live keys and ordered items.
-    It is None where this copy does not count in a listing, or a majority of the present owners is
-    no quorum, because the partition moves."""
+    The number is None if this member's copy of the partition may not be used for a listing. It is
+    also None while the partition moves, because a majority of its present owners is then not a
+    quorum."""
     ring = state.ring
     bucket = request.subject.removesuffix(row_keys.split_name(request.subject)[1])
     if any(mark.prefix.startswith(bucket) for mark in ring.clears):
@@ -313,8 +321,8 @@ def _row_kind(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple
 
 
 def _bytes_of_parts(record: bytes) -> int:
-    """The size of the parts of a large value; 0 for any other. It is read from their names, or
-    estimated if those have no sizes."""
+    """The size of the parts of a large value; 0 for any other. It is read from the names of the
+    parts, or estimated if the names contain no sizes."""
     parts = parts_of(record)
     # ``parts_beside`` gives the sizes of all parts from the name of one, or else nothing.
     return (sum(parts_beside(parts[0]).values()) or len(parts) * PART_BYTES) if parts else 0

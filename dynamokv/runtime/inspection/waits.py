@@ -7,9 +7,9 @@ its time.
 
 Rules:
     - A wait is logged once two samples in a row have seen it. So fast requests leave no trace.
-    - If the timer itself is late, the event loop could not run. That time counts for the GIL if
-      other threads computed meanwhile, and otherwise as a stall. It counts for no other wait,
-      because an answer may have been there all along.
+    - If the timer itself is late, the event loop could not run. That time is blamed on the GIL if
+      other threads computed meanwhile, and otherwise counts as a stall. It is not blamed on a peer
+      or the disk, because their answer may have been there all along.
     - An idle member samples seldom, because these wake-ups would be most of its work.
     - Times are those of the wall clock, in seconds, because other processes ask about them.
 """
@@ -39,10 +39,12 @@ SAMPLE_SECONDS: Final = SLOW_SECONDS / 2
 
 IDLE_AFTER_SECONDS: Final = 60.0
 IDLE_SAMPLE_SECONDS: Final = 1.0
-"""A member is idle after this long without work, and then samples at this interval."""
+"""A member is idle after ``IDLE_AFTER_SECONDS`` without work, and then samples only every
+``IDLE_SAMPLE_SECONDS``."""
 
 IDLE_COMMITS: Final = 4
-"""Background jobs commit too: less than once a second, and at most this many times in a row."""
+"""A burst of up to this many commits does not count as work. Even an idle member commits for its
+background jobs, but less than once a second, and at most this many times in a row."""
 
 LATE_SECONDS: Final = 0.008
 """The timer counts as late only beyond this. A shorter delay is just one wait for the GIL, or an
@@ -51,7 +53,8 @@ ordinary round of the loop."""
 SPANS_MAX: Final = 1024
 REQUESTS_MAX: Final = 32
 NAMES_MAX: Final = 256
-"""The waits that are kept, the oldest requests of each kind in a sample, and the names of each."""
+"""The log keeps ``SPANS_MAX`` waits. A sample looks at the ``REQUESTS_MAX`` oldest requests of each
+kind, and notes at most ``NAMES_MAX`` keys of each request."""
 
 
 class Blame(NamedTuple):
@@ -72,7 +75,7 @@ class _WaitSpan:
     names: Sequence[int] = ()
 
     def within(self, since: float, until: float) -> float:
-        """Its seconds within this time."""
+        """How many seconds of this wait lie between ``since`` and ``until``."""
         return max(0.0, min(until, self.until) - max(since, self.since))
 
 
@@ -124,9 +127,10 @@ class WaitLog:
         return self._interval
 
     def _note_work(self, now: float, seconds: float) -> None:
-        """Note in ``_worked`` when the member last had work: a call of this host other than a
-        watch's poll, a wait, or more commits than background jobs make. Work of the disk is dated
-        at the last write, so that collecting tombstones a minute later does not count."""
+        """Note in ``_worked`` when the member last had work. Work is a call of this host other than
+        a watch's poll, a wait, or more commits than background jobs make. If only the disk was
+        busy, the time of the last write is noted instead of the present time. So removing
+        tombstones a minute after a delete does not count as new work."""
         runtime = self._runtime
         # The number of calls so far: each call and each poll takes the next ticket.
         calls = runtime.calls.last_ticket - runtime.calls.polls_made

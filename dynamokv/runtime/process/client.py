@@ -5,8 +5,9 @@ handle calls ``call_directly`` on the application's thread, which saves two swit
 
 1. The protocol core plans an *attempt*: the message, the key's owners, and how long to wait.
 2. The thread borrows a *line*, a spare connection to the first owner, sends on it, and waits.
-3. It returns a success that comes in time. It decides nothing else: ``resume`` gives the line and
-   the attempt to the event loop, where the core retries, asks another owner, or fails as usual.
+3. If a successful reply comes in time, the thread returns it. In every other case, ``resume`` gives
+   the line and the attempt to the event loop, where the core retries, asks another owner, or fails
+   as usual.
 """
 
 from __future__ import annotations
@@ -45,8 +46,8 @@ CATCH_UP_POLL_SECONDS: Final = 0.01
 
 @dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class Sent(Unfinished):
-    """An attempt without a success so far. ``frame``: another answer that has arrived on its line,
-    or None."""
+    """An attempt that was sent, but has not succeeded so far. ``frame`` is what has arrived on its
+    line instead of a successful reply, or None."""
 
     attempt: Attempt
     line: Line
@@ -87,7 +88,8 @@ class ClientRuntime(DirectRuntime):
 
     async def close(self) -> None:
         if not self.closed:
-            # ``Stop`` returns the loans of cached records, so that no write waits for this client.
+            # ``Stop`` gives up this client's right to serve records from its cache (its *loans*),
+            # so that no write waits for this client.
             self.executor.step(Stop())
             self.executor.flush()
         await super().close()
@@ -140,7 +142,8 @@ class ClientRuntime(DirectRuntime):
         return Sent(request, is_sent=True, attempt=attempt, line=line, frame=frame)
 
     def _send(self, attempt: Attempt) -> Line | None:
-        """The line on which it was sent; None if no line is idle, or the request is large."""
+        """Send an attempt, and return the line that it has taken. Returns None without sending if
+        no line is idle, or the request is large."""
         pool = self.transport.pools.get(attempt.owners[0])
         if pool is None or message_bytes(attempt.request) > REQUEST_BYTES_MAX:
             return None

@@ -46,7 +46,8 @@ class DirectRuntime(Runtime):
 
     def resume(self, unfinished: Unfinished, future: ThreadFuture) -> None:
         """Continue a request on the loop. ``future`` gets its reply, and the *ticket*: the number
-        by which ``forget`` finds the call. A subclass handles the requests that it has sent."""
+        by which ``forget`` finds the call. This method submits an unsent request. A subclass
+        overrides it for requests that were sent already."""
         future.ticket = self.calls.submit(unfinished.request, future)
 
     def note_interrupt(self, futures: list[ThreadFuture]) -> None:

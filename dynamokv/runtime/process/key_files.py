@@ -41,7 +41,8 @@ REMIND_SECONDS: Final = 60.0
 """The error about an invalid file is logged again at this interval."""
 
 SECRETS_MAX: Final = 8
-"""Secrets of one process. More than two are a mistake, and each is tried at every connection."""
+"""The most secrets that a process may have. It should never need more than two, and each secret is
+tried at every connection."""
 
 _FILE_BYTES_MAX: Final = 1 << 20
 
@@ -142,7 +143,7 @@ def read_secrets(file: Path) -> tuple[Secret, ...]:
     text = _text_of("secret_file", file, private=True)
     found: list[Secret] = []
     for number, line in enumerate(text.splitlines(), 1):
-        # The line may come from a file of variables.
+        # Strip a leading ``NAME=`` or ``export NAME=``, as in a file of environment variables.
         word = re.sub(r"^\s*(export\s+)?\w+\s*=", "", line.partition("#")[0])
         try:
             found += secrets_in(word)

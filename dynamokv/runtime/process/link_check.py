@@ -15,10 +15,12 @@ Rules:
       suspend.
     - If only the event loop has paused, libzmq's own thread has kept up the heartbeats. The links
       that have stayed up need no probe, so a busy loop delays no call.
-    - A probe has a new id after each freeze, because older answers may still be queued.
-      No working link is closed, so a false alarm costs one round trip.
-    - A member counts an answer only once it knows the topology of the answer's epoch. The ring may
-      have removed it during the pause, and the owners would refuse the puts that it coordinates.
+    - A *freeze* is a pause of the whole process. A probe has a new id after each freeze, because
+      older answers may still be queued. No working link is closed, so a false alarm costs one round
+      trip.
+    - An answer names its sender's *epoch*, the version of the ring's topology. A member counts the
+      answer only once it has that version too. The ring may have removed this member during the
+      pause, and the owners would then refuse the puts that it coordinates.
     - A call waits only for the links that it needs: the link to its coordinator, or the links to a
       quorum if this member coordinates it.
     - The check ends when each member has answered or cannot be reached, or when a call has waited
@@ -54,14 +56,15 @@ from dynamokv.wire.frame import FrameReader
 from dynamokv.wire.schema import is_write, needs_no_owner
 
 PAUSE_SECONDS: Final = BEAT_SECONDS + HEARTBEAT_TIMEOUT_MS / 1000
-"""A longer gap between two beats may have cost a link."""
+"""If the gap between two beats is longer than this, a peer may have closed its link."""
 
 CHECK_SECONDS: Final = (2 * HEARTBEAT_MS + HEARTBEAT_TIMEOUT_MS) / 1000
-"""By then, heartbeats have closed each dead link."""
+"""The longest that a check lasts. Within this time, missed heartbeats close every dead link."""
 
 RETURN_SECONDS: Final = 0.25
-"""Links that a freeze has broken are expected back within this time of the first one. Writes wait
-for that, because another coordinator may lack the key's earlier writes."""
+"""After a freeze, once the first link works again, the others are expected back within this time. A
+write waits this long for the link to its usual coordinator, because another coordinator may lack
+the key's earlier writes."""
 
 POLL_SECONDS: Final = 0.02
 
@@ -92,12 +95,13 @@ class LinkCheck:
         self._silent: set[NodeId] = set()  # the members that have not answered the probe
         self._epochs: dict[NodeId, int] = {}  # for each answer, the epoch from which it counts
         self._were_up: set[NodeId] = set()  # those whose links worked before the pause
-        # The members that can be used, and the silent ones that a call may not pass over.
+        # ``_usable`` are the members that calls can use now. ``_awaited`` are silent members that
+        # will probably answer, so a call waits for them instead of choosing another member.
         self._usable = set[NodeId]()
         self._awaited = set[NodeId]()
         self._answered_at = inf  # since when any link is known to work
         self._wall_at = time()
-        # It tells a frozen process from one whose event loop was only busy.
+        # The watchdog tells a frozen process from one whose event loop was only busy.
         self.watchdog = Watchdog(PAUSE_SECONDS)
         # Once the wall clock has passed ``awake_until``, ``Calls`` runs ``beat`` before each call,
         # and holds the call back if ``must_wait`` says so. Its ``has_paused`` says whether any call
@@ -109,7 +113,8 @@ class LinkCheck:
     def beat(self) -> None:
         """Begin a check if the process or its loop has paused since the last beat."""
         if not self._calls.has_paused():
-            # A call that waits no more must not end the check for later ones.
+            # No call is waiting, so forget the deadline of earlier calls. It would end the check
+            # too soon for later ones.
             self._call_deadline = inf
         before = self._beat_at
         self._beat_at = self._state.clock.monotonic()
@@ -167,7 +172,7 @@ class LinkCheck:
         return next(filter(candidates.__contains__, order), None)
 
     def _review(self) -> None:
-        """Note what is known of the links now, and start the calls that have theirs."""
+        """Note what is known of the links now, and start the calls whose links now work."""
         state = self._state
         silent = self._silent
         usable = state.peers.up - silent
@@ -201,7 +206,8 @@ class LinkCheck:
         self._paused_at = paused_at
         self._check_deadline = self._beat_at + CHECK_SECONDS
         self._answered_at = inf if self._silent == peers else paused_at
-        # A link that worked before the pause still seems to, or has broken since.
+        # A link worked before the pause if it still seems to be up, or has changed since the pause
+        # began.
         changed_at = state.peers.changed_at
         self._were_up = {
             peer
@@ -266,13 +272,15 @@ class LinkCheck:
         has_answer = self._answered_at < inf
         now = self._beat_at
         have_failed = all(map(self._runtime.transport.has_failed, self._silent))
-        # If all links are gone, the network itself may need a moment after a suspend.
+        # Stop early if all silent members are unreachable. But if every link has failed, and some
+        # worked before, keep waiting: the network may need a moment after a suspend.
         is_settled = have_failed and (has_answer or not self._were_up)
         if not is_settled and now < min(self._check_deadline, self._call_deadline):
             self._timer.within(POLL_SECONDS)
             return
         if have_failed and not has_answer:
-            # The whole ring is gone. Date that back, so that calls do not wait for its restart.
+            # The whole ring is gone. Date the outage back to the start of the pause, so that calls
+            # do not wait for its restart.
             changed_at = self._state.peers.changed_at
             for peer in self._silent & changed_at.keys():
                 changed_at[peer] = min(changed_at[peer], self._paused_at)

@@ -80,7 +80,7 @@ class BeforeClose(Protocol):
         """Whether the close may exceed its time limit for a hand-over. Any thread may ask."""
 
     async def run(self) -> None:
-        """Hand over if the application ends."""
+        """Hand the member's data and vote over, if the application is ending."""
 
 
 class Runtime(ServedInLongRounds):
@@ -88,7 +88,7 @@ class Runtime(ServedInLongRounds):
 
     Args:
         make_observer: makes the part that notes slow calls, and samples keys for ``top``.
-        keys: those that encrypt the links, if any.
+        keys: the keys that encrypt the links, if any.
         table: the records that callers may read in their own threads, without a request.
         writes: where the core's writes go, if it makes any.
 
@@ -138,7 +138,8 @@ class Runtime(ServedInLongRounds):
         # These three are attributes instead of methods, which saves a function call for each reply
         # and frame.
         self.on_reply = self.calls.on_reply
-        # Also during the close: the core then refuses requests, so that their senders do not wait.
+        # Frames reach the core even during the close. The core then refuses requests, so that their
+        # senders do not wait.
         self.on_frame = self.executor.on_frame
         self.on_drained: Callable[[], None] = self.after_io  # a socket has no more frames
         transport.listener = self
@@ -165,13 +166,15 @@ class Runtime(ServedInLongRounds):
         return b""
 
     def stored_copy(self, name: bytes) -> bytes | None:
-        """A record that ``table`` lacks, if this process has a store that may answer alone."""
+        """Read a record that ``table`` lacks from this process's own store, if that store may
+        answer without asking other members. Otherwise return None."""
 
     def last_report(self, part: str) -> dict[str, Any] | None:
         """The last "status" or "metrics" that a worker has fetched from its member."""
 
     def is_about_to_serve(self) -> bool:
-        """Whether its start waits for nothing but a connection on this host. For any thread."""
+        """Whether the start waits for nothing but a connection on this host. Any thread may
+        call."""
         return False
 
     async def catch_up(self) -> None:
@@ -210,7 +213,8 @@ class Runtime(ServedInLongRounds):
         SeedLookUps(self.state, self.transport.names, self._on_seed).start(self.background)
 
     def progress(self) -> object:
-        """A value that changes while the start gets on. Each change restarts its timeout."""
+        """A value that changes whenever the start makes progress. Each change restarts the start's
+        timeout."""
 
     async def _finish_start(self, timeout: float) -> None:
         """What a subclass checks once the core is ready."""
@@ -258,7 +262,8 @@ class Runtime(ServedInLongRounds):
         self.timer.cancel()
 
     def _end_threads(self) -> None:
-        """It may block, so it runs on a thread of its own."""
+        """End this runtime's threads. That may block, so this method runs on a thread of its
+        own."""
         if self._link_check is not None:
             self._link_check.watchdog.stop()
         self.transport.end()
@@ -358,7 +363,8 @@ class Runtime(ServedInLongRounds):
         self.executor.tick_due = math.inf
         due = self.core.next_deadline()
         if due > self.state.clock.monotonic():
-            # The deadline that the timer was set for is over: its request was answered in time.
+            # The deadline that the timer was set for no longer applies, because its request was
+            # answered in time.
             self._tick_at(due)
             return
         self.executor.step(e.Tick(self.background.loop_lag))

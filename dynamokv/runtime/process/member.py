@@ -177,8 +177,9 @@ class MemberRuntime(Runtime):
         super().on_join_failed(reason, text)
 
     def ask_for_successor(self) -> None:
-        """Give this member up: it has lost its place or its directory, or has left the ring for a
-        stop of its host that did not come."""
+        """Give this member up, so that a new one replaces it. That happens if it has lost its place
+        in the ring or its directory. It also happens if it has left the ring because its host was
+        about to stop, and the host has kept running."""
         if not self.needs_successor.done():
             self.before_close = None  # it has nothing left to give to the others
             self.needs_successor.set_result(None)
@@ -186,7 +187,8 @@ class MemberRuntime(Runtime):
     # --- after it has left ------------------------------------------------------------------------
 
     def _forward(self, call: e.Forward) -> None:
-        """Pass a call to the client. That is made only now, because most members never need it."""
+        """Pass a call to this process's client. The client is created at the first such call,
+        because most members never need it."""
         reply: asyncio.Future[Any] = self.loop.create_future()
         reply.add_done_callback(partial(self._on_forwarded, call.ticket))
         try:
@@ -194,7 +196,8 @@ class MemberRuntime(Runtime):
         except DynamoKVError as error:
             reply.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, str(error)))
             return
-        # ``expect`` numbers the call, so that its answer finds ``reply``; 0 if the client closed.
+        # ``expect`` numbers the call, so that its answer finds ``reply``. It returns 0 if the
+        # client is closed.
         if ticket := client.calls.expect(reply):
             client.executor.request(ticket, call.request)
             client.flush()
@@ -205,7 +208,8 @@ class MemberRuntime(Runtime):
             return  # the close has failed this call already
         theirs = self._client.state.ring.topology if self._client else None
         ours = self.state.ring.topology
-        # Only the client hears of changes now, but callers group their keys by our topology.
+        # Only the client hears of changes now, but callers group their keys by this member's
+        # topology. So copy a newer topology from the client.
         if theirs and ours and theirs.epoch > ours.epoch and theirs.cluster_id == ours.cluster_id:
             self.core.state.adopt(theirs)
         self.on_reply(ticket, reply.result()._replace(id=ticket))

@@ -14,7 +14,7 @@ Rules:
       or takes none.
     - A call that is larger than a full token bucket overdraws it, and later calls have to wait
       until the debt is paid off.
-    - The size of an answer is known afterwards, so it is taken then.
+    - The size of an answer is not known in advance, so its tokens are taken when it is sent.
     - A client is one handle with all its connections, known by the number that its frames carry.
       With ``authorized_keys``, a client is known by its public key instead, so that it gains
       nothing by connecting again.
@@ -24,11 +24,11 @@ Rules:
     - The commits and releases of transactions are not limited either, or their keys would stay
       held.
     - A watch or a subscription counts as one call when it begins. Waiting takes no tokens.
-    - A question of ``explain`` or ``buckets`` reads the store, and counts as a call. Those of
-      ``top`` do not count, because it has to show what uses the limit up.
-    - A page of a backup's snapshot counts like a page of a listing of all buckets. Its other steps
-      are free, because a refusal would prolong a pause, or keep the snapshot's copied rows in the
-      store.
+    - A question of ``explain`` or ``buckets`` reads the store, and counts as a call. The questions
+      of ``top`` do not count, because ``top`` has to show what is using up the limit.
+    - A page of a backup's snapshot counts like a page of a listing of all buckets. The snapshot's
+      other requests take no tokens, because a refusal would prolong a pause, or keep the snapshot's
+      copied rows in the store.
     - With a limit of the member or of a bucket, even a cached record is read by a request, so that
       the read can be counted.
     - Without limits, requests go to the core directly and pay nothing.
@@ -59,13 +59,14 @@ from dynamokv.wire.messages.snapshots import SnapshotStep
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_of_lease_holder
 
 CLIENTS_MAX: Final = 10_000
-"""Clients whose use is remembered. The one that called least recently is forgotten first."""
+"""The most clients whose use is remembered. The one that called least recently is forgotten
+first."""
 
 ANSWERS_MAX: Final = 100_000
-"""Requests whose answers are awaited, to count their bytes."""
+"""The most requests that are remembered until their answers come, whose bytes are then counted."""
 
 _ENDS: Final = CALL_ANSWERS | {m.Refused, m.Refresh}
-"""What ends a request."""
+"""The types of messages that end a request."""
 
 _LIMITED: Final = having(Trait.RATE_LIMITED)
 
@@ -115,7 +116,8 @@ class RateLimits:
     """A core whose requests are limited. It sits between the executor and the core of a member.
 
     Args:
-        client_of: what a client is counted by, for the route of its connection.
+        client_of: given the name of a connection, returns the identity under which its client is
+            counted.
     """
 
     def __init__(self, core: Core, client_of: Callable[[bytes], bytes] = bytes) -> None:
@@ -201,7 +203,7 @@ class RateLimits:
         if asked:
             self._under_way[peer, id] = [allowance for allowance, _ in asked]
             if len(self._under_way) > ANSWERS_MAX:
-                # Its answer will not come: the client has gone.
+                # Forget the oldest request. Its answer will not come, because its client has gone.
                 del self._under_way[next(iter(self._under_way))]
         return 0.0
 
@@ -257,7 +259,8 @@ def _limited_part(message: Any) -> Any:
         return None if _is_exempt(message) else message
     if type(message) is not m.AtomicBatch:
         return message
-    # The first byte of an encoded call is its action, so the greatest call has the highest one.
+    # The first byte of an encoded call is its action, so ``max`` finds the call with the highest
+    # action. This quick test saves decoding most batches.
     highest = max(message.calls)
     may_have_exempt = (
         highest[0] >= COMMIT or is_retry(highest) or any(map(is_lease_name, message.names))
@@ -313,7 +316,8 @@ def apply_limits(runtime: MemberRuntime, config: NodeConfig) -> None:
     queue_delay = runtime.state.load.queue_delay
 
     def client_of(route: bytes) -> bytes:
-        """Its authorized key; else the number in its frames (``run_id``); else its connection."""
+        """The identity under which a client is counted. That is its authorized key if it has one,
+        else the number in its frames (``run_id``), and else its connection."""
         key = route if guard is None else guard.client_of(route)
         run_id = queue_delay.run_of(route)
         return key if key != route or run_id is None else b"%d" % run_id

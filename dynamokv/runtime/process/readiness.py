@@ -38,19 +38,19 @@ POLL_SECONDS = 1.0
 """Interval at which the progress of a copy is polled."""
 
 on_start: ContextVar[Callable[[Any], None]] = ContextVar("on_start", default=lambda _: None)
-"""Called with each runtime that the present task starts, before it can serve. So a handle that
-joins in the background can report its status meanwhile."""
+"""Called with each runtime that the present task starts, before it can serve. This is how a handle
+that joins in the background can report its status meanwhile."""
 
 
 def all_linked(state: ProcessState, *, member: bool) -> bool:
     """Whether a process that is ready reaches all of its peers. A ``member`` also needs each peer
-    to have linked back, and to answer in time."""
+    to have connected to it in turn, and to answer in time."""
     members = state.ring.member_ids  # without lost ones, to which no link is kept
     if member and state.node_id not in members:
         return True  # it has left, and needs no links
     peers = state.peers
     linked = (peers.linked & peers.greeted_by) - peers.slow if member else peers.linked
-    linked = linked - state.features.awaited  # these have yet to name their releases
+    linked = linked - state.features.awaited  # these have yet to say which features they have
     return all(peer in linked or peer == state.node_id for peer in members)
 
 
@@ -65,7 +65,7 @@ class Startup:
     """Whether a core can serve yet.
 
     Args:
-        member: peers must have linked back, and answered, too.
+        member: this process is a member, so each peer must also have connected to it, and answered.
 
     Attributes:
         over: both stages have passed, and ``wait`` has returned.
@@ -106,7 +106,8 @@ class Startup:
             log.error("the ring has refused this member: %s", text)
 
     def out_of_memory(self, text: str) -> None:
-        """The store has reached its bound. A join fails now, before its copy can be complete."""
+        """The store has reached its bound. If this member is still joining, the join fails, because
+        it cannot copy all of its share of the data."""
         if not self._ready.done():
             error = JoinRefused(f"this member's share of the data does not fit: {text}")
             self._ready.set_exception(error)
@@ -120,7 +121,8 @@ class Startup:
         self._changed.set()
 
     async def _until_ready(self, timeout: float, progress: Callable[[], object]) -> None:
-        """Wait until the core is ready, as long as its copy makes progress."""
+        """Wait until the core is ready, as long as its start makes progress, for example by copying
+        data."""
         began = progress_at = self.loop.time()
         remind_at = began + WARN_AFTER_SECONDS
         reached = progress()
@@ -147,7 +149,8 @@ class Startup:
 
     async def _check_keys(self) -> None:
         """Raise if the seeds refuse the keys of this process, which no wait would mend."""
-        # Not once it knows its ring: a seed that refuses it may then belong to another ring.
+        # Check only while this process does not know its ring yet. Later, a seed that refuses it
+        # may simply belong to another ring.
         if self.state.ring.topology is None:
             has_keys = self._transport.keyring is not None
             if text := await why_refused(self._transport.refused_links(), has_keys=has_keys):

@@ -1,15 +1,16 @@
 """Periodic DNS look-ups of the seeds: they report to the core which processes are behind a name.
 
 A *seed* is a configured address at which a process looks for its ring. Its name may be *shared*: a
-service of Kubernetes has one name, and an address for each process, which changes when that moves.
-``Runtime.begin`` starts the look-ups.
+service of Kubernetes has one name, and an address for each process. That address changes when the
+process moves. ``Runtime.begin`` starts the look-ups.
 
 Rules:
     - A name with one IPv4 and one IPv6 address is one process in both families. So only the family
       with more addresses counts, IPv4 if there are as many of each.
     - A name with one address is used as it is. The transport looks it up when it connects.
-    - A name that has had several addresses stays shared, also while it has one. The others may be
-      starting, and a process that saw only its own address would start a separate ring.
+    - A name that has had several addresses stays shared, even while it has only one. The other
+      processes may be starting, and a process that saw only its own address would start a separate
+      ring.
     - If all hosts have the same settings with a single seed, that seed counts as shared from the
       start, and is looked up often. Its name may move to a new, empty host. The members must
       contact that host before it starts a ring of its own.
@@ -30,7 +31,8 @@ from dynamokv.util.addresses import spelled, split_address
 
 SEEKING_SECONDS = 1.0
 SETTLED_SECONDS = 30.0
-"""Time between two look-ups of a seed: while no member is reached, and while one is."""
+"""The time between two look-ups of a seed. ``SEEKING_SECONDS`` applies while no other member is
+reachable, and ``SETTLED_SECONDS`` while some member is."""
 
 
 class SeedLookUps:
@@ -48,7 +50,8 @@ class SeedLookUps:
         self._report = report
         self._is_only = is_only_seed(state)
         seeds = [seed for seed in state.settings.seeds if not literal(split_address(seed)[0])]
-        # What the core takes each name for. One that is not shared stands for itself.
+        # By seed, the addresses that the core knows for it. For a seed that is not shared, that is
+        # just the seed itself.
         self._reported: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in seeds}
         self._asked: set[str] = set()  # the look-ups that are under way
         self._due = 0.0
@@ -65,7 +68,7 @@ class SeedLookUps:
         state = self._state
         now = state.clock.monotonic()
         # Look-ups are rare only while another member is up. That is checked at every turn, because
-        # once the last one is lost, only DNS knows where the ring is.
+        # once the last such member is lost, only DNS knows where the ring is.
         is_settled = bool(state.peers.up - {state.node_id}) and not self._is_only
         if is_settled and now < self._due:
             return

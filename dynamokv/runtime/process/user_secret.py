@@ -6,7 +6,7 @@ would admit every user of the machine. So on those systems it takes its secret f
 its user can read. The first process that needs the file creates it.
 
 Rules:
-    - The file is in the home directory. A temporary one may be emptied while a member runs.
+    - The file is in the home directory. A temporary directory may be emptied while a member runs.
     - A client uses it only for members on loopback, and not if one of them accepts connections
       without keys, as with ``insecure=True``, or at a port that is forwarded from a container.
 """
@@ -30,7 +30,7 @@ FILE: Final = "~/.dynamokv-secret"
 
 
 async def needs_user_secret(config: NodeConfig | ClientConfig) -> bool:
-    """Whether a process whose settings have no secret takes that of its user."""
+    """Whether a process whose settings have no secret uses its user's default secret."""
     if isinstance(config, NodeConfig):
         return is_private(config) and not are_users_known()
     members = [*map(split_address, config.nodes)]
@@ -45,7 +45,8 @@ def user_secret_file() -> Path:
     try:
         file = Path(FILE).expanduser()
         if not file.exists():
-            # A hard link makes the file appear complete. Of two processes, the first one wins.
+            # Write a temporary file and hard-link it, so that nobody sees a half-written secret. If
+            # two processes do this at once, the first link wins.
             with NamedTemporaryFile("w", dir=file.parent, encoding="ascii") as new:
                 print(Secret.new().reveal(), file=new, flush=True)
                 with suppress(FileExistsError):

@@ -7,17 +7,18 @@ The table of a shared member is in an anonymous file, which is never written to 
 a member that is killed, and workers go on reading it until its leases end. If the next run
 acknowledged a write meanwhile, those workers would still read the old value. And that run cannot
 close the old table, because its process may never have seen it. So each run writes a random *stamp*
-into a file of the data directory. Workers map that file too, and use a table only while it has the
-stamp of the table's run.
+into a file of the data directory. Workers map that file too, and use a table only while the file
+still has the stamp of the run that made the table.
 
 Rules:
     - The table is not in ``/dev/shm``. In a container, that file system is no larger than the
       table, and whoever touches a new page of a full file system is killed by ``SIGBUS``.
     - The file of the stamp is overwritten in place, and never deleted or shortened.
-    - A run that cannot overwrite the stamp of an earlier one waits for a lease time. So every
-      shared member writes one, also if it has no table.
-    - Without these files the table is private, and workers ask the member. Without memory for it,
-      the member holds no leases.
+    - A run that cannot overwrite the stamp of an earlier one waits until the earlier run's leases
+      have expired. To spare the next run that wait, every shared member writes a stamp, even if it
+      has no table.
+    - If the two files cannot be made, the table is private to the member's process, and workers
+      send it their reads. If there is no memory for a table, the member holds no leases.
 """
 
 from __future__ import annotations
@@ -47,7 +48,8 @@ class MemberCopyTable:
 
     Attributes:
         table: None if the member holds no leases.
-        descriptors: of the table's file and of the stamp's; empty if the table is private.
+        descriptors: the file descriptors of the table's file and the stamp's file; empty if the
+            table is private.
     """
 
     def __init__(self) -> None:
@@ -90,7 +92,7 @@ class MemberCopyTable:
         return mmap.mmap(table, size_bytes)
 
     def close(self) -> None:
-        """Close the table and its files. The memory ends with its last reader."""
+        """Close the table and its files. The memory is freed when its last reader lets go of it."""
         if self.table is not None:
             self.table.close()
         self._close_files()

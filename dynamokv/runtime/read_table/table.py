@@ -25,17 +25,20 @@ each turn of the log.
 Rules:
     - Readers take no lock. They copy what they need, and check the copy against its checksum.
       Whatever is half written or overwritten counts as a miss.
-    - Only at the gate does it matter in which order other processors see the writes to memory. When
-      a lease has ended, its copies are dropped, and the gate opens again for the others. Whoever
-      sees that gate must see the drops too, which ARM does not promise by itself. So there is a
-      memory barrier before the gate is written, and one after a reader has found it changed. A read
-      under an unchanged gate needs none.
+    - The order in which other processors see the writes to memory matters only at the gate. When a
+      lease has ended, the copies under it are dropped, and the gate opens again for the remaining
+      copies. A reader that sees the reopened gate must see the drops too, which ARM processors do
+      not promise by themselves. So there is a memory barrier before the gate is written, and
+      another after a reader has found the gate changed. A read under an unchanged gate needs no
+      barrier.
     - A tag has one slot at most, and entries never move. To drop a copy is to wipe that slot, and
-      to clear the table is to change the seed. The system call that then sends an acknowledgement
-      makes the change visible to all processors.
-    - Zeros are a closed and empty table, so pages take memory only once they are used.
+      to clear the table is to change the seed. Neither needs a barrier: the system call that then
+      acknowledges the write makes the change visible to all processors.
+    - Memory that is all zeros is a valid table, closed and empty. So pages take memory only once
+      they are used.
     - The mapping ends with its last reference. Closing it would break a read in another thread.
-    - A forked child lets go of its parent's tables. Their memory would outlive the member.
+    - A forked child lets go of its parent's tables. Otherwise the child would keep their memory
+      after the member has ended.
 """
 
 from __future__ import annotations
@@ -61,7 +64,8 @@ WAYS: Final = 8
 """Slots in a bucket. A ninth key replaces the oldest."""
 
 INDEX_SHARE: Final = 8
-"""The index takes an eighth of the table. It is full first if entries have under 224 bytes."""
+"""The index takes an eighth of the table. If entries have under 224 bytes, the index fills up
+before the log does."""
 
 USES_SHARE: Final = 32
 """The uses take 1/32 of the table."""
@@ -70,7 +74,8 @@ ENTRY_SHARE: Final = 128
 """An entry that would take over 1/128 of the table is left out."""
 
 COUNTERS: Final = 256
-"""A process counts its hits by its id modulo this. Two that share a counter may lose a few."""
+"""The number of counters of hits. A process uses the counter at its process id modulo this number.
+Two processes that share a counter may lose a few counts."""
 
 STAMP_BYTES: Final = 8
 """The size of the stamp of a run."""
@@ -106,7 +111,7 @@ class TableReader:
 
     Args:
         stamp: a mapped file with the stamp of the latest run, if another process may start one.
-            Once that differs from the table's, the table is outdated.
+            Once that stamp differs from the one in the table, the table is outdated.
         lag: seconds by which this process's monotonic clock may be behind the member's.
     """
 
@@ -183,7 +188,7 @@ class ReadTable(TableReader):
         self._entry_bytes_max = len(memory) // ENTRY_SHARE
         self._counters = _words(memory, _COUNTERS_AT, COUNTERS)
         self._serial = 0
-        # Random, so that nobody can choose keys of one bucket.
+        # Random, so that nobody can choose keys that all fall into one bucket of the index.
         self._seed = int.from_bytes(os.urandom(7))
         self._until = -inf, 0  # as in ``open_until``
         self.is_limited = False
@@ -311,8 +316,9 @@ def _memory_barrier() -> None:
     """Keep this thread's earlier loads before its later loads, and its earlier stores before its
     later stores, for all processors.
 
-    Python has no barrier of its own. But nothing moves down past the release of a lock, or up past
-    an acquisition, and ARM keeps a release before a later acquisition of the same lock.
+    Python has no barrier of its own. But no earlier access to memory may be moved after the release
+    of a lock, and no later access before an acquisition. ARM also keeps a release before a later
+    acquisition of the same lock. So releasing a lock and acquiring it again acts as a barrier.
     """
     lock = Lock()
     with lock:

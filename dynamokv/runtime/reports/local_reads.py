@@ -30,8 +30,9 @@ NO_LOANS: Final = "has read_loans=False"
 
 
 def read_counters(core: MemberNode) -> dict[str, int]:
-    """The keys that this member and its workers have read locally, those that they have asked other
-    hosts for, and those that its copies have answered for other hosts."""
+    """Three counts of reads: those that this member and its workers have made locally, those that
+    they have sent to other hosts, and those that this member's copies have answered for other
+    hosts."""
     local = core.read_leases.local
     return {
         "local_reads": local.hits,
@@ -49,7 +50,8 @@ def local_reads(core: MemberNode) -> dict[str, Any]:
 
 
 def with_own_reads(document: Mapping[str, Any], process: RunningProcess) -> dict[str, Any]:
-    """A member's status or metrics, with the reads of this client instead. Any thread may call."""
+    """A member's status or metrics, with this client's ``local_reads`` in place of the member's.
+    Any thread may call."""
     if not isinstance(core := process.core, ClientNode):
         return dict(document)
     hits = 0
@@ -111,7 +113,8 @@ def _share(hits: int, misses: int) -> float | None:
 
 
 def _borrowed(borrower: Borrower | None) -> dict[str, int]:
-    """The number of keys from each lender that has granted a loan, which gives it a generation."""
+    """By lending member, the number of keys borrowed from it. A loan without a ``generation`` has
+    not been granted yet, and is left out."""
     loans = borrower.loans.copy() if borrower else {}
     return {
         peer.hex(): len(loan.names) for peer, loan in loans.items() if loan.generation is not None
@@ -139,7 +142,7 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     # ``pauses`` has when the pause of each borrower ends, by the id of its run.
     paused = [run for run, (end, _) in state.leases.loans.pauses.items() if end > now]
     # The keys that a write or a proposal keeps from being read locally. Locks and the member's own
-    # rows (from ``END_OF_DATA`` on) are never read so, and are not counted.
+    # rows (from ``END_OF_DATA`` on) are never read locally, and are not counted.
     unsettled = copies.settled.unsettled if copies.partitions else {}
     return {
         "held_from": sorted(peer.hex() for peer in holder.grantors) if holder else [],
