@@ -19,8 +19,8 @@ from dynamokv.storage.open_scans import OpenScans
 from dynamokv.storage.sorted_keys import SortedKeys
 
 ROW_BYTES: Final = 160
-"""What CPython needs for a row beside its bytes: two ``bytes`` objects, an entry in a list, and
-one in a dict, which is between one and two thirds full."""
+"""The memory that CPython needs for a row beside its bytes: two ``bytes`` objects, an entry in a
+list, and an entry in a dict. The figure allows for a dict being only one to two thirds full."""
 
 RESERVE: Final = 1 / 8
 """The share by which a ``BoundedMemoryEngine`` may exceed its bound. The first half of this reserve
@@ -77,7 +77,7 @@ class MemoryEngine:
         return cast("Iterator[tuple[bytes, bytes]]", rows)  # the dict has no deletion markers
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """The same rows, from either end. Later writes may show."""
+        """Rows with start <= key < end, from either end. Writes after this call may be visible."""
         keys = chain.from_iterable(self._keys.slices(start, end, reverse=reverse))
         return ((key, self.rows.get(key)) for key in keys)
 
@@ -121,9 +121,9 @@ class BoundedMemoryEngine(MemoryEngine):
 
     Args:
         is_essential: whether the row of this key is written however full the memory is.
-        bound: how errors describe ``bytes_max``, if it does not come from the setting.
-        shrinks_again: whether a row grows only for a moment, as while a transaction holds its key.
-            Such a row counts like a tombstone, and not as new data.
+        bound: describes the limit in errors. By default they name the setting ``memory_bytes_max``.
+        shrinks_again: whether a row grows only for a moment, for example while a transaction locks
+            its key. Such a row counts like a tombstone, and not as new data.
         is_evictable: whether a row is a cache entry.
     """
 
@@ -144,7 +144,7 @@ class BoundedMemoryEngine(MemoryEngine):
         self._is_full = False
         self._is_evictable = is_evictable
         self._sampled_bytes = 0  # the size at the last sample
-        self._lasting_share = 1.0  # of the rows in that sample that are no cache entries
+        self._lasting_share = 1.0  # the share of that sample that is not cache entries
 
     @property
     def memory_bytes(self) -> int:
@@ -158,7 +158,7 @@ class BoundedMemoryEngine(MemoryEngine):
 
     @property
     def lasting_bytes(self) -> float:
-        """About the memory of the rows that are no cache entries, from a sample."""
+        """The memory of the rows that are not cache entries, estimated from a sample."""
         size_bytes = self.memory_bytes
         if has_changed(self._sampled_bytes, size_bytes, self.limit_bytes):
             self._sampled_bytes = size_bytes
@@ -189,10 +189,10 @@ class BoundedMemoryEngine(MemoryEngine):
     def _admit(self, batch: Sequence[Row]) -> None:
         """Raise ``DiskFull`` if the reserve has no room for a batch.
 
-        While less than half of the reserve is used, any batch is taken, because its rows are in
-        memory already. A batch that frees as much as it adds is always taken. For example, a batch
-        of deletes frees the values that this member has, and adds tombstones for the keys that it
-        lacks.
+        While less than half of the reserve is used, any batch is taken: its writes were under way,
+        so their bytes are in memory already. A batch that frees as much as it adds is always taken.
+        For example, a batch of deletes frees the values that this member has, and adds tombstones
+        for the keys that it lacks.
         """
         reserve_used = (self.used_share - 1) / RESERVE
         if reserve_used < 1 / 2 or self._growth_bytes(batch) <= 0:
@@ -201,9 +201,9 @@ class BoundedMemoryEngine(MemoryEngine):
             if value is None or self._is_essential(key):
                 continue
             held = self.rows.get(key)
-            # Growth of up to ``ROW_SLACK_BYTES`` counts as a tombstone, which may be longer than
-            # the value that it replaces. Such small rows are refused only for new keys, once the
-            # whole reserve is used.
+            # A tombstone may be a little longer than the value that it replaces. So a row that
+            # grows by up to ``ROW_SLACK_BYTES`` is treated as a tombstone. It is refused only if
+            # its key is new and the whole reserve is used.
             grows = len(value) - len(held or b"") > ROW_SLACK_BYTES
             grows = grows and not self._shrinks_again(key, value)
             if grows or (held is None and reserve_used >= 1):
@@ -217,5 +217,5 @@ class BoundedMemoryEngine(MemoryEngine):
         return sum(size(key, value) - size(key, self.rows.get(key)) for key, value in rows)
 
     def stats(self) -> Mapping[str, Stat]:
-        """Also ``memory_bytes``, which the bound is compared with."""
+        """The statistics of ``MemoryEngine``, and ``memory_bytes``, which the bound limits."""
         return {**super().stats(), "memory_bytes": self.memory_bytes}

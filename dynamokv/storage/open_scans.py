@@ -1,8 +1,9 @@
-"""Snapshots of a dict of rows by copy-on-write, so that a scan costs only what is taken from it.
+"""Snapshots of a dict of rows by copy-on-write, so that a scan pays only for the rows that it
+reads.
 
-A listing begins a new scan for each page. If each copied its whole range, a wide partition would
-cost the square of its rows. So a scan reads its rows a slice at a time, and the writer saves for
-each open scan the rows that it is about to change.
+A listing begins a new scan for each page. If each scan copied its whole range, the time to list a
+large partition would grow with the square of its rows. So a scan reads its rows a slice at a time,
+and the writer saves for each open scan the rows that it is about to change.
 
 One thread writes and any thread reads, without a lock. The writer saves a row before it changes
 it, and a reader looks at the saved rows after it has read the present ones. So a reader that has
@@ -60,7 +61,8 @@ class OpenScans:
 
 
 class _Snapshot:
-    """The unread part of a range, and its rows that have changed, as they were at the beginning."""
+    """The state of one scan: the key range that it has yet to read, and the original values of the
+    rows in that range that have changed since the scan began."""
 
     def __init__(self, rows: Rows, start: bytes, end: bytes) -> None:
         self._rows = rows

@@ -40,12 +40,14 @@ class _ReadingThread(threading.local):
 
 
 this_thread: Final = _ReadingThread()
-"""While a thread clears ``may_wait``, its file access raises ``WouldBlock`` in place of waiting."""
+"""While ``may_wait`` is false in a thread, its file access raises ``WouldBlock`` instead of waiting
+for the disk."""
 
 
 def open_cached(path: str) -> int:
     """Open a file of a ``LOCAL`` file system for reading, if the kernel has its path in memory.
-    Anything else raises ``WouldBlock``, also an error: the ordinary open then reports it."""
+    Every failure raises ``WouldBlock``. If the cause is a real error, the caller's ordinary open
+    then reports it."""
     try:
         return libc.open_nowait(os.fsencode(path), os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
@@ -53,10 +55,11 @@ def open_cached(path: str) -> int:
 
 
 def read_cached(descriptor: int, offset: int, size_bytes: int) -> bytes:
-    """``os.pread`` of bytes that are all in the page cache. Anything else raises ``WouldBlock``,
-    also an error or the end of the file: the ordinary read that follows tells which it was."""
+    """``os.pread`` of bytes that are all in the page cache. A cache miss, an error and the end of
+    the file all raise ``WouldBlock``. The caller's ordinary read then tells them apart."""
     buffer = bytearray(size_bytes)
-    # After a miss, a fast disk may deliver within the microseconds for which this thread may poll.
+    # A miss may start a read from the disk, and a fast disk delivers within microseconds. So try
+    # again for as long as ``busy_poll`` allows.
     if _try_read(descriptor, buffer, offset) or busy_poll.succeeds(
         _try_read, descriptor, buffer, offset
     ):

@@ -1,14 +1,15 @@
 """A path that stays with a directory, wherever that is moved, for an engine that works by path.
 
 RocksDB opens each new file by its path. If its directory were moved or mounted over, it would write
-a part of its store into whatever is there by then, and so ruin both. Linux has a path for each open
-descriptor, such as ``/proc/self/fd/7``, which follows the directory. Other systems get the
-directory's own path.
+a part of its store into whatever is there by then, and so ruin both directories. Linux has a path
+for each open descriptor, such as ``/proc/self/fd/7``, which follows the directory. Other systems
+get the directory's own path.
 
 Rules:
     - A directory has one such path in a process, because RocksDB knows its own locks by path.
-    - Only ``unpin`` closes the descriptor, and never the garbage collector. Otherwise its number
-      might lead to another directory while the store still writes.
+    - Only ``unpin`` closes the descriptor, and never the garbage collector. Otherwise the
+      descriptor's number might be reused, and the path would lead to another directory while the
+      store still writes.
 """
 
 from __future__ import annotations

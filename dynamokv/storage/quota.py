@@ -9,7 +9,8 @@ Rules:
   nothing to it, and closes it. If the allocation fails, the quota is the size of the store's files
   plus what was allocated.
 - An idle store does not probe, because a probe takes space from the application. The exception is
-  a store that its quota has made full: it cannot grow until it finds that the quota was raised.
+  a store that has filled its quota. It cannot grow, so without probes it would never find out that
+  the quota was raised.
 - Probes are small where Linux reports that quotas are off. Elsewhere a probe may be as large as the
   store's *headroom*, the space that its compactions need. With a smaller probe, the store would
   find its quota only when the compactions no longer fit.
@@ -38,11 +39,12 @@ AHEAD: Final = 3
 """A probe asks for this many times the size of the files, and at most for the store's headroom."""
 
 SMALL_PROBE_BYTES: Final = 32 * MiB
-"""The largest probe where quotas are reported to be off. A sandbox may hide those of its host."""
+"""The largest probe where quotas are reported to be off. The store still probes there, because a
+sandbox may hide the quotas of its host."""
 
 STEPS: Final = 16
-"""A probe allocates in this many steps. The next probe is due when the files have grown by the
-size of two steps."""
+"""A probe allocates in this many steps. The next probe is due when the store's files have grown by
+the size of two such steps."""
 
 PROBE_SECONDS: Final = 60.0
 """After this time, a little growth makes a probe due: other programs may share the quota."""

@@ -2,18 +2,19 @@
 
 Invariants:
 
-- A batch is one RocksDB ``WriteBatch``, so it is whole or absent, also after a crash.
+- A batch is one RocksDB ``WriteBatch``, so it is applied entirely or not at all, even after a
+  crash.
 - With ``sync``, a batch is visible only once it is on the disk. RocksDB promises that only for a
   synchronous write, and rocksdict holds the GIL during one. So the engine writes the batch without
   a sync, then syncs the write-ahead log with the GIL free. Meanwhile reads use a snapshot from
   before the batch (``BeforeBatch``).
 - After a failed write or sync, every later write is refused, and reads do not show that batch.
-- Cutting a damaged log destroys the evidence that writes were lost. If the start then failed, the
-  next one would not know of the loss. So the empty file ``FORGOT`` is made durable first, and stays
-  until the member has handled the loss (``taken_in``).
+- To recover, RocksDB cuts a damaged log off, which destroys the evidence that writes were lost. If
+  the member's start then failed, the next start would not know of the loss. So the empty file
+  ``FORGOT`` is made durable first, and stays until the member has handled the loss (``taken_in``).
 - The *synced mark* is a small file that says how far the log was synced. It tells a damaged log
-  from one whose last write a crash interrupted. Like ``FORGOT``, its flag ``damaged`` stays until
-  the member has handled the loss.
+  from one whose last write a crash interrupted. The mark has a flag ``damaged``, which like
+  ``FORGOT`` stays until the member has handled the loss.
 - No RocksDB object outlives ``close``: each would keep the directory locked.
 - A scan that damage cuts short raises an error. It never passes for a complete result.
 
@@ -30,8 +31,9 @@ Workarounds for rocksdict:
 - Errors are classified by their text, because they have no distinct types.
 - Scans use ``iter()``, not ``items()``. At a damaged block, ``items()`` ends as if there were no
   more rows, while ``iter()`` has a status to check.
-- A scan keeps the object of its upper bound. rocksdict 0.3.29 gives RocksDB a pointer into it, and
-  keeps no reference, so the scan would end wherever the freed memory says.
+- A scan keeps a reference to the ``bytes`` object of its upper bound. rocksdict 0.3.29 gives
+  RocksDB a pointer into that object, but keeps no reference. If the object were freed, the scan
+  would end at an arbitrary key.
 - A reverse walk checks its lower bound itself, because in 0.3.29 the option for the lower bound
   sets the upper one. The walk stops at the range's first row, since a further step would pass all
   deleted rows below it.
@@ -79,7 +81,9 @@ PAUSE_SECONDS_MIN: Final = 0.001
 PAUSE_SECONDS_MAX: Final = 0.05
 
 COUNTERS: Final = {"reads": "number.keys.read", "disk_reads": "block.cache.data.add"}
-"""Compactions and scans miss the block cache too, but only gets and walks add blocks to it."""
+"""Names in ``stats()``, and the RocksDB counter behind each. ``disk_reads`` counts blocks added to
+the block cache, which only gets and walks do. A count of cache misses would include compactions and
+scans."""
 
 _COUNT: Final = re.compile(r"^rocksdb\.(\S+) COUNT : (\d+)$", re.MULTILINE)
 
@@ -120,13 +124,14 @@ class RocksDBEngine:
         memtable_bytes: size at which a memtable is flushed. Up to two memtables exist.
         bloom_bits: Bloom filter bits per key; 0: no filter.
         tune: changes RocksDB's options, after this engine has set its own. ``set_wal_dir`` is
-            refused: when a member sets its store aside, the new store would replay the old log.
+            refused. A member may move its store aside and begin a new one, which would then replay
+            the log that was left behind.
 
     Attributes:
         forgot: RocksDB's write-ahead log is ``damaged``, or ends within a record, as after a power
-            cut. Both are reported at every opening until ``taken_in``. The loss of whole unsynced
-            records leaves no trace here. A node detects such a stop by itself: its identity row,
-            which is synced, says that the node is running.
+            cut. Both are reported at every opening until ``taken_in``. If a power cut removes only
+            whole unsynced records, the engine cannot tell. The member detects such an unclean stop
+            by itself: a synced row of its own still says that it is running.
         damaged: a record of the log fails its checksum, or the log ends below the synced mark.
             Everything from there on is lost, which may include synced writes.
 
@@ -150,7 +155,8 @@ class RocksDBEngine:
         self._directory = directory
         # Why writes are refused; ``CLOSED`` after ``close``.
         self._failure: str | None = None
-        # What reads see while a batch is not synced yet. It stays if that batch fails.
+        # What reads see while a batch is not synced yet. If the batch fails, reads go on seeing
+        # this state.
         self._before_batch: BeforeBatch | None = None
         self._scans: weakref.WeakSet[RangeReader] = weakref.WeakSet()
         self._scans_lock = threading.Lock()
@@ -189,7 +195,8 @@ class RocksDBEngine:
             while True:
                 held = self._before_batch
                 value: bytes | None = self._db.get(key) if held is None else held.get(key)
-                # If a batch began or ended meanwhile, the value may be from one that is not synced.
+                # If a batch began or ended meanwhile, the value may be from an unsynced batch, so
+                # read again.
                 if self._before_batch is held:
                     return value
         except Exception as error:
@@ -201,7 +208,8 @@ class RocksDBEngine:
         return self._read(start, end, reverse=False, is_short=False)
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """As for ``ports.Walks``. RocksDB skips deleted rows itself, and does not show them."""
+        """Iterate over the rows with start <= key < end, from either end. RocksDB skips deleted
+        rows itself, and does not show them."""
         return self._read(start, end, reverse=reverse, is_short=True)
 
     def _read(
@@ -227,7 +235,8 @@ class RocksDBEngine:
             raise self._read_error(error) from error
         if not before:
             return self._all_rows(reader)
-        # The reader may see a batch that is not synced yet. The earlier values of its keys win.
+        # The reader may see a batch that is not synced yet. For the keys of that batch, yield the
+        # values from before it.
         rows = newest_rows(
             [before[::-1] if reverse else before, self._all_rows(reader)], reverse=reverse
         )
@@ -249,7 +258,8 @@ class RocksDBEngine:
     def stats(self) -> Mapping[str, int | float]:
         """Return RocksDB's statistics. ``rows`` is an estimate. ``failed`` is 1 when writes are
         refused. ``storage_bytes`` is the size of the SSTables and the write-ahead log.
-        ``corrupt_reads`` have met damage since the opening, and RocksDB repairs none."""
+        ``corrupt_reads`` counts the reads that have met damage since the store was opened. RocksDB
+        does not repair such damage."""
         try:
             found = {
                 name: self._db.property_int_value(f"rocksdb.{theirs}") or 0
@@ -274,8 +284,8 @@ class RocksDBEngine:
         """Write the batch, sync when asked, then make it visible.
 
         Raises:
-            DiskFull: nothing was applied, and no part of the batch will ever appear. RocksDB must
-                still be reopened.
+            DiskFull: nothing was applied, and no part of the batch will ever appear. Even so,
+                writes are refused until the store is reopened.
             StorageError: RocksDB failed, now or earlier. Writes are refused until it is reopened.
         """
         with self._refusing_after("a write"):
@@ -452,7 +462,7 @@ def open_store(
                 mark.sequence = sequence  # RocksDB gives the lost numbers to the next writes.
             on_failure.pop_all()
     except Exception as error:
-        if _error_type(error) is not DataDirLocked:  # or else another store uses the path
+        if _error_type(error) is not DataDirLocked:  # if locked, another store uses the path
             unpin(path)
         raise our_error(f"cannot open {directory}", error) from error
     return store, options, mark
@@ -536,13 +546,14 @@ def tuned(cache_bytes: int, memtable_bytes: int, bloom_bits: int, further: Tune 
             tables.set_partition_filters(True)
         options.set_block_based_table_factory(tables)
         options.set_max_open_files(table_descriptors())
-        # Each shard rounds its share of the open files up, and the default is 64 shards.
+        # RocksDB's cache of open files has shards, and each rounds its share of the limit up. The
+        # default of 64 shards could exceed the limit by far, so use four.
         options.set_table_cache_num_shard_bits(2)
         options.set_write_buffer_size(memtable_bytes)
         options.set_compression_type(rocksdict.DBCompressionType.zstd())
         # Window -14 and strategy 0 are RocksDB's own defaults; 1 is the level.
         options.set_compression_options(-14, 1, 0, 0)
-        # Sync SSTables in steps while they are written, not all at once before a log sync.
+        # Sync SSTables in steps while they are written. One large sync would delay the log's syncs.
         options.set_bytes_per_sync(MiB)
         options.enable_statistics()
         options.set_keep_log_file_num(4)
@@ -593,7 +604,8 @@ def checkpoint(store: rocksdict.Rdict, directory: Path) -> None:
 
 
 def our_error(doing: str, error: Exception) -> StorageError:
-    """The matching error of this project, with ``doing`` in front of its text."""
+    """Convert an error of rocksdict into dynamokv's matching error, whose text begins with
+    ``doing``."""
     raise_interrupt(error)
     if isinstance(error, StorageError):
         return error
@@ -622,10 +634,12 @@ def _mentions(text: str, signs: tuple[str, ...], numbers: Iterable[int]) -> bool
 
 
 PROBE_MARKERS: Final = 128
-"""The most deleted rows that a reverse walk passes to find the first row of its range."""
+"""A reverse walk first looks for the first row of its range, to know where to stop. That search
+gives up after this many deleted rows."""
 
 PIECE_BYTES: Final = 64 * KiB
-"""Read-ahead of a scan: large enough for few calls, small enough to discard."""
+"""Read-ahead of a scan: large enough to need few calls, and small enough to waste little if the
+scan ends early."""
 
 _ABSENT = "key not found"
 
@@ -681,7 +695,7 @@ class RangeReader:
             bounds.set_max_skippable_internal_keys(PROBE_MARKERS)
             probe = store.iter(bounds)
             probe.seek(start)
-            with contextlib.suppress(Exception):  # it gave up, or met damage that the walk reports
+            with contextlib.suppress(Exception):  # the probe may give up, or meet damage
                 probe.status()
                 start = probe.key() if probe.valid() else end
             if start < end:

@@ -1,7 +1,8 @@
 """Sorted set of keys: a B+ tree of two levels, which gives the rows of a dict their order.
 
-The writer sorts each new key in. If readers sorted, the first one after many writes would hold up
-the event loop, and each page of a wide partition would cost as much as all its keys.
+The writer inserts each new key at its sorted place. If readers did the sorting, the first reader
+after many writes would hold up the event loop. To list one page of a large partition would also
+cost as much as to sort all its keys.
 
 One thread writes and any thread reads, without a lock. To change a list in one place, and to copy
 it, is atomic with and without the GIL. So:
@@ -18,7 +19,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 LEAF_KEYS: Final = 256
-"""The keys of a new leaf, which is split at twice as many. A copy takes a few microseconds."""
+"""The number of keys in a new leaf. A leaf is split when it has twice as many, so that copying one
+takes only a few microseconds."""
 
 
 class SortedKeys:
@@ -62,8 +64,9 @@ class SortedKeys:
         _, leaves = self._root
         chosen = leaves[:: max(1, len(leaves) // count)]
         step = max(1, sum(map(len, chosen)) // count)
-        # The sample begins at another place in each leaf (61 is an arbitrary prime). If it began at
-        # the first key, every leaf would contribute one, however short it is.
+        # The sample begins at a different position in each leaf (61 is an arbitrary prime). If it
+        # always began at the first key, even the shortest leaf would contribute a key, and short
+        # leaves would be overrepresented.
         return [key for at, leaf in enumerate(chosen) for key in leaf[at * 61 % step :: step]]
 
     def slices(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[list[bytes]]:

@@ -4,21 +4,23 @@ A cache that grew without limit would fill the disk that it shares with its appl
 size would waste a large disk, and still overflow a small one. So the size follows the free space.
 
 The *capacity* is what other programs leave of the volume: its free space and the store's files. The
-*bound* is the capacity without a part that is spared for the application. For example, on a volume
-of 60 GB of which others use 20, the capacity is 40, a sixth of 60 is spared, and the bound is 30.
-The store's *limit* is another size: the one at which it refuses new data (see ``lsm/space.py``).
+*bound* is the capacity without a part that is spared for the application. For example, if other
+programs use 20 GB of a 60 GB volume, the capacity is 40 GB. A sixth of the volume, 10 GB, is
+spared, so the bound is 30 GB. The store's *limit* is another size: the one at which it refuses new
+data (see ``lsm/space.py``).
 
 Rules:
 
-- Nothing is evicted from a volume that has room, also after an upgrade.
-- The bound refuses no write. It rises above data that cannot be evicted, up to the store's limit.
-  Otherwise such data would leave no room for any cache entry.
+- Nothing is evicted while the volume has room, even from a large store that an earlier version has
+  filled.
+- The bound refuses no write. If data that cannot be evicted comes near the bound, the bound rises,
+  at most to the store's limit. Otherwise such data would leave no room for any cache entry.
 - The bound also says whether the volume is *crowded*: other programs use most of it, or have taken
   room that the data was using. To detect the second case, the bound is compared with the largest
   size that the data has had. Otherwise another program's log that grows slowly would push the cache
   out step by step, unnoticed.
-- A volume counts with the largest size that it has had. On ZFS, other datasets that fill the pool
-  make it shrink, and would otherwise not count as other programs.
+- The size of a volume is taken as the largest that it has had. On ZFS, a volume seems to shrink
+  when other datasets fill the pool. This rule counts the missing space as used by other programs.
 """
 
 from __future__ import annotations
@@ -41,8 +43,8 @@ OWN_SHARE: Final = 9 / 10
 """A volume is never crowded if the capacity is above this share of it."""
 
 YIELDED_SHARE_MAX: Final = 1 / 10
-"""If the capacity lies between ``CROWDED_SHARE`` and ``OWN_SHARE``, a volume is crowded once the
-bound has fallen this far below the peak of the data."""
+"""If the capacity lies between ``CROWDED_SHARE`` and ``OWN_SHARE`` of the volume, the volume is
+crowded once the bound is this share below the largest size that the data has had."""
 
 DIP_SHARE_MAX: Final = 1 / 4
 DIP_SECONDS: Final = 1.5
@@ -51,8 +53,9 @@ fall counts at once."""
 
 
 class Capacity:
-    """Smooths the readings of a capacity. A table that is deleted but still open counts neither as
-    free space nor as a file, and such a dip would make a cache full for a moment."""
+    """Smooths the readings of a capacity. An SSTable that is deleted but still open counts neither
+    as free space nor as a file. So the capacity dips for a moment, and without smoothing the cache
+    would seem full."""
 
     def __init__(self) -> None:
         self._recent: list[tuple[float, int]] = []  # times and readings, the highest first
@@ -70,7 +73,8 @@ class Capacity:
 
 
 def default_bound(total_bytes: float, capacity_bytes: float, unevictable_bytes: float) -> float:
-    """The bound on the data of a store that has no setting for it, apart from the store's limit."""
+    """The bound of a store whose size no setting gives. The result is not yet capped at the store's
+    limit."""
     spared_bytes = min(total_bytes * SPARED_SHARE, capacity_bytes / 2)
     return max(capacity_bytes - spared_bytes, unevictable_bytes / UNEVICTABLE_SHARE_MAX)
 
@@ -82,9 +86,10 @@ class Crowding:
         self._peak_bytes: float | None = None
 
     def judge(self, data_bytes: float, bound_bytes: float, capacity_share: float) -> CacheBound:
-        """Note a measurement, and return the bound with whether the volume is crowded.
+        """Note a measurement, and return the bound together with the verdict on crowding.
 
-        ``capacity_share``: the capacity as a share of the volume; 1 if a setting allows less.
+        ``capacity_share``: the capacity as a share of the volume. The caller passes 1 if a setting
+        limits the store to less than the capacity, so that the volume does not count as crowded.
         """
         # Data this far below the bound is not being pushed out, so its earlier peak is forgotten.
         if self._peak_bytes is None or data_bytes < bound_bytes / 2:

@@ -16,7 +16,8 @@ from typing import Final, cast
 from dynamokv.ports import Row, StorageEngine, Walks
 
 TAIL_KEYS: Final = 4096
-"""The keys that a reverse walk keeps of each scan. It keeps no values, which may be large."""
+"""A reverse walk that is built on forward scans keeps this many keys from the end of each scan. It
+keeps no values, which may be large."""
 
 
 def walk(engine: StorageEngine, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
@@ -50,8 +51,8 @@ def _scan_in_reverse(engine: StorageEngine, start: bytes, end: bytes) -> Iterato
 
 
 def newest_rows(runs: Sequence[Iterable[Row]], *, reverse: bool) -> Iterator[Row]:
-    """Merge sorted runs, reading one row ahead in each. Of the rows of one key, that of the first
-    run wins, even if it is a deletion marker."""
+    """Merge sorted runs, reading one row ahead in each. Of the rows of one key, the row of the
+    earliest run wins, even if it is a deletion marker."""
     last = None
     for row in heapq.merge(*runs, key=itemgetter(0), reverse=reverse):
         if row[0] != last:

@@ -2,23 +2,27 @@
 
 Invariants:
 
-- A view shows a table only after its file has the final name, and directory and manifest are
-  synced. Files that it replaces are deleted after that. So a crash at any moment leaves a complete
-  store.
+- Readers see the store through a *view*, an immutable snapshot. A view shows a new table only after
+  its file has the final name, and directory and manifest are synced. The files that the new table
+  replaces are deleted after that. So a crash at any moment leaves a complete store.
 - The row cache never holds an outdated value that a read could see. A reader adds a value only if
-  the view in which it was found is still current. A flush refreshes the memtable's keys in the
-  cache while the memtable still hides them. Only then does the table replace the memtable. The
-  cache's own lock keeps a reader's addition and a flush's refresh from overlapping.
+  the view in which it was found is still current. Reads look in the memtables before the cache. So
+  a flush first updates the cached values of the memtable's keys, and only then replaces the
+  memtable by its table. The cache's own lock keeps a reader's addition and a flush's refresh from
+  overlapping.
 - A table that leaves the store stays readable until its last reader is done (``Folder.retire``).
 - After a failure of the manifest, nothing changes until the store is reopened, because it is
   unknown which edits are on the disk.
 
 One lock orders all changes. Readers never take it, and use the immutable snapshot ``view``.
 
-A background job leaves its new tables (``built``) under temporary names, which contain its ``tag``.
-An ``install_...`` method then makes them part of the store. A *dropped* key range is hidden in the
-tables that hold it, until a job rewrites them. A *lost* range was in a damaged file, and is in
-quarantine until it is *healed*.
+A background job writes its new tables (the argument ``built``) under temporary names, which contain
+a string that identifies the job (``tag``). An ``install_...`` method then makes them part of the
+store.
+
+A *dropped* key range is hidden in the tables that hold it, until a job rewrites them. A *lost* key
+range was in a damaged file. It is in *quarantine*, which means that reads of it fail, until it is
+*healed*: written again, or copied from other members.
 """
 
 from __future__ import annotations
@@ -73,7 +77,8 @@ class TableStore:
         folder: the files of the directory.
         view: the current state. It may be replaced at any time, so read it once and use that.
         rows, blocks, parts: the caches of rows, of blocks, and of parts of indexes and filters.
-        moves: how often ranges were dropped, or a table was ingested: signs that partitions move.
+        moves: how often key ranges were dropped, or a table was received from another member. Both
+            are signs that partitions are moving between members.
         failure: why no more changes are possible, or ``None``.
     """
 
@@ -125,18 +130,18 @@ class TableStore:
         path = self.folder.path(FileType.MANIFEST, writer.number)
         size_bytes = writer.size_bytes
         if not writer.number:
-            return  # the disk was too full to begin one
+            return  # the disk was too full to begin a manifest
         try:
             with closing(self.files.open_read(path)) as file:
                 header = decode_header(file.read_at(0, HEADER_BYTES), FileKind.MANIFEST)
                 is_old_copy = file.size() < size_bytes
         except OSError as error:
             if error.errno in UNREADABLE:
-                return  # damage is no sign of another directory
+                return  # damage does not show that the directory was replaced
             raise storage_error(f"cannot read {path}", error) from error
-        # Each manifest has a random salt, from which its writer's ``seed`` is made. So a shorter
-        # file is an earlier copy, and one with another salt is foreign. A damaged header proves
-        # nothing.
+        # A manifest only grows, so a shorter file is an earlier copy. Each manifest also has a
+        # random salt, from which its writer's ``seed`` is made, so a file with another salt is
+        # another manifest. A damaged header proves nothing.
         if is_old_copy or not (header.fault or salt_seed(header.salt) == writer.seed):
             raise StorageError(f"{path} is not the manifest file of the open store")
 
@@ -144,14 +149,15 @@ class TableStore:
 
     def freeze(self, part: LogPart) -> None:
         """Start a new memtable. The current one becomes immutable and waits for its flush. ``part``
-        is its last log, now complete."""
+        describes the last write-ahead log of that memtable, which is now complete."""
         with self.lock:
             view = self.view
             view.active.logs.append(part)
             self.view = View(Memtable(), (view.active, *view.frozen), view.tree, view.tables)
 
     def install_flush(self, memtable: Memtable, tag: str, built: Sequence[TableMeta]) -> None:
-        """Replace the oldest immutable memtable by its flushed table; by none if it had no rows.
+        """Replace the oldest immutable memtable by its flushed table. A memtable without rows is
+        just removed.
 
         Raises:
             DiskFull: nothing has changed.
@@ -180,9 +186,10 @@ class TableStore:
                 self._install(TreeEdit(added=tuple((0, meta) for meta in added)))
 
     def begin_merge(self) -> View:
-        """The view from which to pick a compaction or a purge. Ranges that are dropped from now on,
-        until the next call, are also dropped from the job's output. So the job may take only tables
-        of this view: a later table may have rows that were written after such a drop."""
+        """Return the view from which to pick a compaction, or a rewrite that removes dropped rows.
+        Ranges that are dropped from now on, until the next call, are also dropped from the job's
+        output. So the job may take only tables of this view: a later table may have rows that were
+        written after such a drop."""
         with self.lock:
             self._drops_since_pick.clear()
             return self.view
@@ -243,16 +250,18 @@ class TableStore:
                 self._install(edit)
 
     def heal(self, repaired: Sequence[LostRange]) -> None:
-        """Lift the quarantine of these ranges, which come from an earlier view. Ranges that were
-        lost since stay in quarantine. Raises as ``install_flush`` does."""
+        """Lift the quarantine of the ``repaired`` ranges, which the caller took from an earlier
+        view. Ranges that were lost after that view stay in quarantine. Raises as ``install_flush``
+        does."""
         with self.lock:
             edit = heal(self.view.tree, repaired)
             if edit.healed:
                 self._install(edit)
 
     def record_loss(self, *, is_unhandled: bool) -> None:
-        """Record whether the next opening must report this data loss again. No effect without a
-        loss. Raises as ``install_flush`` does."""
+        """If the store found acknowledged writes missing when it was opened, record in the manifest
+        whether that loss is still unhandled. The next opening reports an unhandled loss again. If
+        no writes were missing, do nothing. Raises as ``install_flush`` does."""
         with self.lock:
             if self.view.tree.forgot:
                 self._install(TreeEdit(forgot=is_unhandled))
@@ -300,8 +309,8 @@ class TableStore:
             self.folder.sweep()
 
     def tidy_manifest(self) -> None:
-        """Restore the disk reserve, and rewrite the manifest if it has grown too large. A failed
-        rewrite is retried later.
+        """Restore the disk space that is reserved for manifest edits, and rewrite the manifest if
+        it has grown too large. A failed rewrite is retried later.
 
         Raises:
             StorageError: the manifest failed.
@@ -326,8 +335,8 @@ class TableStore:
                 raise
 
     def _install(self, edit: TreeEdit, flushed: Memtable | None = None) -> None:
-        """Make an edit durable, then visible. The new view is without the memtable that the edit
-        has ``flushed``. The caller holds the lock."""
+        """Make an edit durable, then visible. If the edit is that of a flush, ``flushed`` is its
+        memtable, which the new view leaves out. The caller holds the lock."""
         view = self.view
         edit = replace(edit, next_number=self.folder.next_number)
         tree = view.tree.apply(edit)
@@ -352,7 +361,8 @@ class TableStore:
         self.view = View(view.active, frozen, tree, tables)
         for number in edit.removed:
             if tables.get(number) is not view.tables[number]:
-                # Only the store's own tables count against its memory.
+                # This table has left the view, and no longer counts against ``cache_bytes``. So
+                # release the memory of its index and filter.
                 view.tables[number].pin(index=False, filter=False)
 
     def _tables_after(self, edit: TreeEdit, view: View) -> dict[int, Table]:
@@ -370,8 +380,8 @@ class TableStore:
         self._on_failure(self.failure)
 
     def _refresh_cached(self, memtable: Memtable) -> None:
-        """Update cached rows before their memtable, which hides the cache, is replaced by a
-        table."""
+        """Update the cached values of a memtable's keys. Once a table has replaced the memtable,
+        reads of these keys reach the row cache again."""
         self.rows.refresh(memtable.rows)
 
     def remember(self, view: View, key: bytes, value: bytes) -> None:
@@ -381,8 +391,9 @@ class TableStore:
     def _divide_memory(self, tree: LevelTree, tables: dict[int, Table]) -> None:
         """Divide ``cache_bytes``. Indexes and filters get up to half, at the block cache's expense.
 
-        They are all kept in memory (pinned) while they fit. Otherwise half of their share pins the
-        filters that a read checks first, and the rest caches parts of the others.
+        They are all kept in memory (pinned) while they fit. If they do not fit, a quarter of
+        ``cache_bytes`` pins the filters that a read checks first. The rest of that half caches
+        small parts of the indexes and of the other filters.
         """
         total = self.options.cache_bytes
         half = total // 2

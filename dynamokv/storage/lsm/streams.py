@@ -7,10 +7,12 @@ writes them directly as an SSTable (``build``), and *ingests* that table: adds i
 
 Invariants:
 
-- An ingested table neither hides a row nor is hidden by one. Its ranges hold no live row when it is
-  installed, and their deletion markers are removed first. The markers of a memtable are in its log
-  too, where a restart would find them. So a memtable with such markers is flushed first.
-- Its sequence number is 0, so it is the oldest table of level 0, and every later write is newer.
+- An ingested table neither hides a row nor is hidden by one. The table's key ranges must hold no
+  live row when it is installed, and the deletion markers in these ranges are removed first. The
+  markers of a memtable are in its log too, where a restart would find them. So a memtable with such
+  markers is flushed first.
+- An ingested table has the sequence number 0, so it is the oldest table of level 0, and every later
+  write is newer.
 - The log is synced before the table is installed, so a power cut cannot keep the table and lose
   writes that preceded it.
 - A table is installed by one manifest edit. After a crash, all its rows are there or none.
@@ -49,11 +51,12 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.blocks import Block
 
 EXPORT_TRIES: Final = 3
-"""A compaction may delete a table between the choice of an export's inputs and their opening."""
+"""An export is tried again if it fails, because a compaction may delete a table after the export
+has chosen it, and before the export opens it."""
 
 
 class Prepared(NamedTuple):
-    """A finished table under its temporary name, which has this tag."""
+    """A finished table that is not installed yet. Its temporary file name contains ``tag``."""
 
     tag: str
     built: Built
@@ -64,8 +67,8 @@ class Streams:
 
     Args:
         salt: returns random bytes, which make the names of a job's temporary files unique.
-        perform: runs a job; a large one in a worker process.
-        scan: returns the live rows of a range; it may cut large values.
+        perform: runs a job, and uses a worker process if the job is large.
+        scan: returns the live rows of a range; it may return only the first bytes of large values.
         damaged: gets the number of a damaged table, and the reason.
         installed: called when a table has become part of the store.
     """
@@ -124,12 +127,14 @@ class Streams:
         self._log.sync()
         if any(next(self._scan(*keys), None) for keys in ranges):
             raise StorageError("the key range of a stream has rows already")
-        # Without live rows, all that the memtables and tables have in these ranges is deleted. So
-        # flush the active memtable if it has any of that, and ``drop`` it from the tables.
+        # The ranges have no live rows, but may have deletion markers and the old rows that these
+        # hide. The markers would also hide the new table's rows, so they must go: flush them out of
+        # the active memtable, and then ``drop`` the ranges from the tables.
         if any(store.view.active.scan(*keys) for keys in ranges):
             self._write_stall.flush_early()
         view = store.view
-        # Wait for a due compaction, well before level 0 would slow down the writes of requests.
+        # Each ingested table adds to level 0, and too many tables there slow down ordinary writes.
+        # So at half of that number, let a compaction that is due run first.
         if view.level0_tables >= store.options.slow_tables // 2 and pick(view.tree, store.options):
             return False
         if any(view.memory_runs(*keys) for keys in ranges):
@@ -146,8 +151,9 @@ class Streams:
         self._store.folder.discard(prepared.tag, len(prepared.built.tables))
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
-        """The last key with start <= key < end; ``None`` if there is none. The search begins at
-        the last boundary between the blocks of a table, so it reads few rows."""
+        """The last key with start <= key < end; ``None`` if there is none. To read few rows, the
+        scan begins at the highest block boundary that any table has in the range. If it finds no
+        row, it begins again at a lower boundary."""
         boundaries = {start}
         for run in self._store.view.runs(start, end):
             for table in run:
@@ -183,8 +189,9 @@ class Streams:
 
 
 def _export_of(view: View, start: bytes, end: bytes, size_bytes: int) -> Export:
-    """The job for a block. A worker cannot read the memtables, so the job carries their rows; the
-    block ends early if these alone would fill it."""
+    """Build the job that exports one block. A worker process cannot read the memtables, so the job
+    carries their rows. If these rows alone would fill the block, the job's key range is
+    shortened."""
     rows: list[tuple[bytes, bytes | None]] = []
     left = size_bytes
     for key, value in view.memory_rows(start, end):

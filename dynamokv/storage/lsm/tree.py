@@ -1,4 +1,4 @@
-"""LSM tree structure: which SSTables make up the store, level by level. Pure.
+"""LSM tree structure: which SSTables make up the store, level by level. No I/O.
 
 The tree also lists the *lost* key ranges, whose rows were in a damaged file. Reads of them fail
 (they are in *quarantine*) until they are *healed*: written again, or copied from other members.
@@ -7,11 +7,11 @@ A *sequence* is the number of a batch of writes.
 Invariants of a ``LevelTree``, which let a read stop at the first table that holds its key:
 
 - Level 0 is ordered from new to old. Every row of a table is newer than any row of the same key in
-  the tables after it. Its tables may overlap.
+  the tables after it. The key ranges of tables in level 0 may overlap.
 - From level 1 on, the tables of a level are ordered by key and do not overlap.
 - A row in level n is newer than any row of the same key in level n + 1.
-- ``sequence`` is that of the first batch that is not in a table. It and all later ones are in the
-  logs.
+- ``sequence`` is the number of the first batch that is not in a table. That batch and all later
+  batches are in the write-ahead logs.
 """
 
 from __future__ import annotations
@@ -27,11 +27,13 @@ Range: TypeAlias = tuple[bytes, bytes]
 """Keys with start <= key < end."""
 
 LEVELS: Final = 7
-"""Level 0 and six more. With a ratio of 10, that is more than any disk holds."""
+"""Level 0 and six more. If each level is ten times as large as the one above, they have room for
+more data than any disk holds."""
 
 LOST_MAX: Final = 1000
-"""Bound on separate quarantined ranges. Beyond it, a key that is written again stays within the
-quarantined range around it, until that range is healed."""
+"""The largest number of separate quarantined ranges. Writing a lost key again splits its range in
+two, so that the key becomes readable. At this limit no range is split, and the key stays in
+quarantine until its whole range is healed."""
 
 
 class OrderedRows(Protocol):
@@ -72,7 +74,8 @@ class LostRange:
     end: bytes
     reason: str
     mixed: bool = False
-    """Some keys of this range are readable, but too many to be separated (``LOST_MAX``)."""
+    """Whether the range also contains keys that are not lost. They were not cut out of it, because
+    that would have made more than ``LOST_MAX`` ranges."""
 
 
 Levels: TypeAlias = tuple[tuple[TableMeta, ...], ...]
@@ -113,7 +116,7 @@ class LevelTree:
     lost: tuple[LostRange, ...] = ()
     forgot: bool = False
     """Acknowledged writes were found missing when the store was opened. Every later start reports
-    that again, until the member has made its reaction durable."""
+    that again, until the member has handled the loss, and has recorded that durably."""
 
     def apply(self, edit: TreeEdit) -> LevelTree:
         """The tree after an edit.
@@ -167,8 +170,9 @@ class LevelTree:
 
 
 def heal_written(tree: LevelTree, memtable: OrderedRows) -> TreeEdit:
-    """The edit that lifts the quarantine of all keys in a memtable, when it is flushed. Its rows
-    are newer than the lost ones. The ranges around these keys stay in quarantine."""
+    """The edit that lifts the quarantine of all keys in a memtable, when it is flushed. The
+    memtable's rows are newer than the lost rows, and so replace them. The ranges around these keys
+    stay in quarantine."""
     healed: list[Range] = []
     lost: list[LostRange] = []
     for whole in sorted(tree.lost, key=lambda lost: lost.start):
@@ -180,11 +184,11 @@ def heal_written(tree: LevelTree, memtable: OrderedRows) -> TreeEdit:
 
 
 def around(whole: LostRange, known: Sequence[bytes], room: int) -> list[LostRange]:
-    """Split a lost range into the pieces between known keys, which are in order.
+    """Split a lost range into the pieces between the ``known`` keys, which are sorted and not lost.
 
     Only the first ``room`` keys are cut out. (The application's records sort before the member's
-    own rows, so they have precedence.) If there are more, the last piece still contains known keys,
-    and is marked as ``mixed``.
+    own rows, so they have precedence.) If there are more keys, the last piece still contains known
+    keys, and is marked as ``mixed``.
     """
     keys = known[: max(0, room)]
     starts = [whole.start, *(key + b"\0" for key in keys)]
@@ -199,7 +203,8 @@ def around(whole: LostRange, known: Sequence[bytes], room: int) -> list[LostRang
 
 
 def without(lost: Iterable[LostRange], ranges: Iterable[Range]) -> list[LostRange]:
-    """Subtract dropped ranges from lost ones, because dropped rows are not missed."""
+    """Subtract ``ranges`` from the lost ranges. For example, rows that were dropped from the store
+    need no repair."""
     pieces = list(lost)
     for start, end in ranges:
         # Of each piece, keep the part before the range, and the part after it.
@@ -216,7 +221,8 @@ def without(lost: Iterable[LostRange], ranges: Iterable[Range]) -> list[LostRang
 
 
 def within(lost: Iterable[LostRange], ranges: Iterable[Range]) -> list[LostRange]:
-    """Intersect lost ranges with others, which may overlap and come in any order."""
+    """Return the parts of the lost ranges that lie within ``ranges``, which may overlap and come in
+    any order."""
     disjoint: list[Range] = []
     for start, end in sorted(ranges):
         if disjoint and start <= disjoint[-1][1]:
@@ -235,8 +241,8 @@ def heal(tree: LevelTree, repaired: Sequence[LostRange]) -> TreeEdit:
     """The edit that lifts the quarantine of the ``repaired`` ranges.
 
     Another file may have lost the same keys since their repair began. They then stay in quarantine
-    for that file. The file's name tells two losses apart, because a damaged file leaves the tree at
-    once.
+    for that file. The file's name tells two losses apart: a damaged file leaves the tree at once,
+    so it cannot cause a second loss.
     """
     # For each lost range, the pieces that stay in quarantine.
     left = {
@@ -246,7 +252,8 @@ def heal(tree: LevelTree, repaired: Sequence[LostRange]) -> TreeEdit:
         for whole in tree.lost
     }
     healed = {(whole.start, whole.end) for whole, pieces in left.items() if pieces != [whole]}
-    # An edit identifies ranges by their keys only, and another file may have lost the same range.
+    # An edit identifies ranges by their keys only, so it also heals an equal range that another
+    # file has lost. ``changed`` adds such a range again.
     changed = [left[whole] for whole in left if (whole.start, whole.end) in healed]
     return TreeEdit(healed=tuple(sorted(healed)), lost=tuple(chain.from_iterable(changed)))
 

@@ -1,10 +1,10 @@
 """Read snapshot of a store: memtables and open SSTables, used without a lock.
 
-Every change creates a new view, so that a reader never sees half of one.
+Every change creates a new view, so that a reader never sees half of a change.
 
 A range scan merges the memtables and SSTables of one view, in key order. It works in large
-slices, for throughput. A walk merges them row by row, because it mostly ends after a few. Both read
-a large value only when they yield its row.
+slices, for throughput. A *walk* reads a range from either end. It merges row by row, because its
+caller mostly stops after a few rows. Both read a large value only when they yield its row.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class View:
         frozen: immutable memtables that wait for their flush, newest first.
         tree: the SSTables of each level, as metadata.
         tables: the same tables, open.
-        rows: those of ``active``.
+        rows: the rows of ``active``.
         lost: the key ranges that are in quarantine, because their files were damaged.
         level0_tables: number of tables in level 0.
     """
@@ -91,8 +91,9 @@ class View:
         Raises:
             TableDamaged: a block that may hold the key is damaged.
         """
-        # Each Bloom filter is checked here, which saves most calls. Its words are inverted: a bit
-        # of the mask that is set means "absent". ``OPEN`` stands in for a filter not in memory.
+        # Each Bloom filter is checked here, which saves most calls of ``Table.get``. A filter's
+        # words are stored inverted: the key is absent if its word has any bit of the mask set. If a
+        # filter is not in memory, ``OPEN`` is used, a filter that lets every key pass.
         mask = _MASKS[hash >> MASK_SHIFT]
         for table in self._level0:
             words = table.words or OPEN
@@ -116,7 +117,7 @@ class View:
         return MISSING
 
     def hides(self, key: bytes, hash: int, holder: Table) -> bool:
-        """Whether a newer table than ``holder`` has a row of its key. Raises as ``find`` does."""
+        """Whether a newer table than ``holder`` has a row of ``key``. Raises as ``find`` does."""
         mask = _MASKS[hash >> MASK_SHIFT]
         deeper = (run[bisect_left(ends, key)] for ends, run in self._levels if key <= ends[-1])
         for table in chain(self._level0, deeper):

@@ -2,7 +2,7 @@
 
 Writers can fill memtables faster than background jobs work them off. Memory and level 0 would then
 grow without bound, and reads would slow down. But to stop all writes at a limit would make them
-wait for seconds. So they are slowed down first.
+wait for seconds. So writes are slowed down before that limit.
 
 When level 0 has many tables, or more bytes than one compaction takes, each write is delayed in
 proportion to its size. So compactions can catch up before writes have to stop. When there is no
@@ -30,8 +30,8 @@ from dynamokv.util.logs import get_logger
 from dynamokv.util.real_time import monotonic
 
 FROZEN_MAX: Final = 2
-"""Immutable memtables that may wait for a flush. With the active one that makes three, which bounds
-the memory."""
+"""Immutable memtables that may wait for a flush. With the active memtable, at most three are in
+memory."""
 
 LOG_FACTOR: Final = 4
 """Bound on the size of a log, as a multiple of ``memtable_bytes``. A log outgrows its memtable if
@@ -42,19 +42,20 @@ STALL_SECONDS_MAX: Final = 30.0
 
 SLOW_BYTES_PER_SECOND: Final = 64 * MiB
 """The write rate once level 0 has ``slow_tables`` tables, or as many bytes as two compactions take.
-Each further table, or compaction's worth of bytes, reduces the rate to a half, a third and so on.
-So compactions catch up before writes must stop."""
+One more table, or one more compaction's worth of bytes, reduces the rate to a half. Two more reduce
+it to a third, and so on. So compactions catch up before writes must stop."""
 
 SLOW_PAUSE_SECONDS: Final = 0.00005
 """Shortest pause; smaller delays are added up until they reach it. The kernel needs half of this
-time to wake a thread. Pauses are short and many, so that no single write waits for all others."""
+time to wake a thread. Pauses are short and many, so that no single write bears the delay for many
+others."""
 
 CHECK_SECONDS: Final = 0.1
-"""Longest sleep of a write that waits for room. Every finished job wakes it earlier. Then it checks
-its deadline and the health of the store again."""
+"""Longest sleep of a write that waits for room. Every finished job wakes it earlier. After each
+sleep, the write checks its deadline and the health of the store again."""
 
 SLOW_PAUSE_SECONDS_MAX: Final = 0.5
-"""Longest pause. It keeps a single large batch from being delayed for seconds. With a shorter one,
+"""Longest pause. It keeps a single large batch from being delayed for seconds. With a lower limit,
 batches of megabytes would outrun the compactions."""
 
 ROTATE_RETRY_SECONDS: Final = 0.1
@@ -92,8 +93,8 @@ class WriteStall:
         self._rotate_at = 0.0  # after a failure, no new log is tried before this time
         self._delayed_at: int | None = None  # the log's written bytes at the last delay
         self._overslept = 0.0  # seconds by which that delay was too long
-        # How many compactions it would take to empty level 0, minus one. It was computed for
-        # ``_tree``.
+        # How many compactions it would take to empty level 0, minus one. The number is computed
+        # again when the store's tree is no longer ``_tree``.
         self._excess_steps = 0.0
         self._tree: LevelTree | None = None
         # ``stop_tables`` as configured. ``_stop_tables`` is lower while the disk is short of space.
@@ -129,8 +130,8 @@ class WriteStall:
             DiskFull, StorageError: there is no room, or the store failed.
         """
         if self._wal.torn:
-            # In this order, the tail or the manifest records the loss at every moment. With
-            # ``is_unhandled``, the next start reports it again.
+            # In this order, a crash at any moment leaves evidence of the loss: either the tail or
+            # the manifest's record. ``is_unhandled`` makes the next start report the loss again.
             self._store.record_loss(is_unhandled=True)
             self._wal.cut()
         if self._writer.size_bytes >= self._check_at_bytes:
@@ -146,7 +147,8 @@ class WriteStall:
         if excess <= 0:
             self._delayed_at = None
         elif self._level0() >= self._stop_tables:
-            # A limit that was lowered for lack of space only delays writes.
+            # ``_stop_tables`` is lowered while the disk is short of space. If the compaction finds
+            # no room, the write is refused only at the configured limit, ``_tables_max``.
             may_refuse = self._level0() >= self._tables_max
             try:
                 self.wait("merge", lambda: self._level0() < self._stop_tables)
@@ -245,7 +247,8 @@ class WriteStall:
         self._wake_threads()
 
     def wait(self, kind: str, done: Callable[[], bool]) -> None:
-        """Block until ``done()``, which a job of this kind brings about: "flush" or "merge"."""
+        """Block until ``done()`` is true. ``kind`` names the background job that the caller waits
+        for: "flush" or "merge"."""
         if done():
             return
         self.stalls += 1

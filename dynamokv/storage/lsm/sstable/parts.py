@@ -3,21 +3,23 @@
 The indexes and Bloom filters of a large store do not fit into memory, and to read a whole one for
 each look-up would take megabytes. So, as with RocksDB's two-level index, a large table holds its
 index a second time, cut into parts, with a top-level index of these parts. It also holds a checksum
-for each page of its Bloom filter. All of this is the value of one property, which is optional
-(``docs/formats/table.md``)::
+for each page of its Bloom filter. A table ends with a list of named *properties*, and these
+additions are the value of one optional property (``docs/formats/table.md``)::
 
     parts = index_part... top_index page_checksums layout
 
-Each of these is a *piece*, with a checksum of its own. The layout is the last piece before the
-table's footer, and says where the two before it begin. ``search_index`` finds a key in an encoded
-index, and returns its entry: position, start, end and last key.
+Each element of that value is a *piece*: a stretch of the file with a checksum of its own. The
+layout is the last piece before the table's footer, and says where the top-level index and the page
+checksums begin. ``search_index`` finds a key in an encoded index, and returns the entry that covers
+the key: its position in the index, the start and end offsets of its block or part, and its last
+key.
 
 Rules:
 
 - The cache holds encoded parts, and a look-up searches their bytes. Decoding a part would take
-  longer than reading it, and three times the memory.
+  longer than reading it, and the decoded part would take three times the memory.
 - A table without parts is read the same way: its whole index is one part, its filter one page.
-- Parts repeat what the whole index says. If one is damaged, the table is read without parts.
+- Parts repeat what the whole index says. If a part is damaged, the table is read without parts.
 """
 
 from __future__ import annotations
@@ -66,7 +68,8 @@ SLICE_BLOCKS: Final = 64
 
 READ_AHEAD_BYTES: Final = 512 * KiB
 """The first look-up in a table reads this much of its parts at once. That brings them into the
-kernel's page cache, for the price of a few of the hundred random reads that it saves."""
+kernel's page cache. This one large read costs as much as a few random reads, and saves about a
+hundred."""
 
 _LAYOUT: Final = Struct(">QQ")
 _LAYOUT_BYTES: Final = PIECE_BYTES + _LAYOUT.size
@@ -81,7 +84,8 @@ _word_at = Struct(">Q").unpack_from
 
 
 class PartsLayout(NamedTuple):
-    """The offsets at which the last three pieces begin. Each ends where the next one begins."""
+    """The offsets at which a table's last three pieces begin. Each piece ends where the next one
+    begins."""
 
     top_index: int
     page_checksums: int
@@ -91,7 +95,8 @@ class PartsLayout(NamedTuple):
 def encode_parts(
     seed: int, offset: int, index: BlockIndex, filter: bytes, compression: Compression
 ) -> bytes:
-    """The parts of this index and filter, for this offset of the file with this seed."""
+    """Encode the parts of this index and filter, to be written at ``offset`` of the table's file.
+    ``seed`` is the seed of that file's checksums."""
     pieces: list[bytes] = []
     offsets = [offset]
 
@@ -129,7 +134,8 @@ def _slice_at(offset: float, count: int, read: Callable[[int], BlockIndex]) -> B
 class TableParts:
     """Reads the index and the filter of one table in parts. Any thread may call, without a lock.
     The methods raise ``TableDamaged`` for damage, and ``OSError`` for an error that may pass.
-    ``heads_end``: where the property before the parts ends, so that no read-ahead includes it.
+    ``heads_end`` is the offset at which the table's copies of the first bytes of large values end.
+    These copies lie before the parts, and the read-ahead leaves them out.
 
     Attributes:
         is_slow: a large index or filter had to be read whole, because the table has no parts.
@@ -153,10 +159,10 @@ class TableParts:
         self._id = block_id(file.number, 0)  # ``| offset`` makes it the cache key of a piece
         self._is_checked = self.is_slow = False
         self._layout: PartsLayout | tuple[()] | None = None  # empty: no parts; None: not read yet
-        # The last call of ``locate``: its key, the start and end of that key's index part, and its
-        # block if that was found. A look-up that has missed the page cache is soon repeated, and
-        # then searches neither level again. It is one tuple, so that other threads see all of it
-        # change at once.
+        # What the last call of ``locate`` found: its key, the start and end of that key's index
+        # part, and the key's block if the call got that far. A look-up that missed the kernel's
+        # page cache is soon repeated, and can then skip the searches that it has already done. The
+        # four values are one tuple, so that other threads see them change together.
         self._latest: tuple[bytes | None, int, int, _Block | None] = None, 0, 0, None
 
     def layout(self) -> PartsLayout | tuple[()]:
@@ -166,13 +172,15 @@ class TableParts:
         return self._layout
 
     def check(self) -> None:
-        """Prove that this is the file that the manifest lists, before its filter is believed."""
+        """Check that the index ends with the last key that the manifest lists for this table. If
+        the file were another table, its filter would wrongly report keys as absent."""
         if not self._is_checked:
             self.locate(self._file.last_key)
             self._is_checked = True
 
     def locate(self, key: bytes) -> _Block:
-        """Start, end and last key of the block for a key, which must not lie behind the table."""
+        """Return the start, end and last key of the block that may hold ``key``. The key must not
+        be greater than the table's last key."""
         if layout := self._layout or self.layout():
             latest, offset, end, block = self._latest
             try:
@@ -226,7 +234,8 @@ class TableParts:
         return _slice_at(offset, index_count(whole), lambda at: index_slice(whole, at, 1))
 
     def filter_word(self, hash: int) -> int:
-        """The word of the Bloom filter for a hash. If it is damaged: 0, which excludes no key."""
+        """Return the word of the Bloom filter for a key's hash. If the filter is damaged, return 0,
+        which excludes no key because the words are stored inverted."""
         self.check()
         file = self._file
         layout = self._layout

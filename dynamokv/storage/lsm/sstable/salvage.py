@@ -38,7 +38,8 @@ def _by_index(file: TableFile, index: BlockIndex) -> Iterator[list[Row] | LostRa
 
 def _walk(file: TableFile, reason: str) -> Iterator[list[Row] | LostRange]:
     """Read a table without its index. ``reason``: why the index is unreadable."""
-    # Every key below ``accounted_to`` was yielded, is lost, or never existed.
+    # Every key below ``accounted_to`` was yielded, is lost, or never existed. A series of damaged
+    # blocks becomes one lost range, which ends at the first key of the next valid block.
     accounted_to, end = file.keys  # the table's key range, whose end is exclusive
     offset = HEADER_BYTES
     is_in_damage = False

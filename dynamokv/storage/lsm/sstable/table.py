@@ -2,8 +2,8 @@
 
 A table has blocks of rows, an index with the last key of each block, and a Bloom filter. A look-up
 asks the filter, finds its block in the index, and reads that block. Index and filter are each
-either *pinned* or read in small parts. A pinned one is loaded whole, by ``warm`` or on first use,
-and stays in memory.
+either *pinned* or read in small parts. A pinned index or filter is loaded whole, by ``warm`` or on
+first use, and stays in memory.
 
 A large value has a block of its own. Its first bytes, its *head*, are also stored apart, for
 readers that need no more.
@@ -11,11 +11,12 @@ readers that need no more.
 Invariants:
 
 - Damage raises an error. It never results in a wrong value, or in ``MISSING``, which would make an
-  older value appear. Only a damaged Bloom filter is rebuilt, because the blocks hold the same keys.
-- When a partition leaves the member, its key range is added to ``meta.dropped``. Such keys are not
-  in the table, whatever the file holds.
-- Any thread may read at any time, without a lock. If two threads load the same piece at once, both
-  results are valid.
+  older value appear. The exception is a damaged Bloom filter, which can be rebuilt from the keys in
+  the blocks.
+- When a partition leaves the member, its key range is added to ``meta.dropped``. Reads treat such
+  keys as absent, although the file still holds their rows.
+- Any thread may read at any time, without a lock. If two threads load the same part of the file at
+  once, both results are valid.
 """
 
 from __future__ import annotations
@@ -51,14 +52,14 @@ FEW_BLOCKS: Final = 256
 read. With only last keys, a short scan would read a block of every table, mostly in vain."""
 
 REBUILT_BITS: Final = 12
-"""Bits per key of a rebuilt Bloom filter. It is kept in memory only, so it need not equal the
-damaged one."""
+"""Bits per key of a rebuilt Bloom filter. It is kept in memory only, so its size may differ from
+that of the damaged filter."""
 
 DECODED_ENTRY_BYTES: Final = 69
 """The extra memory of an index entry once it is decoded: two objects, and the pointers to them."""
 
 FEW_SAMPLES: Final = 4
-"""Results of ``key_at`` that a table remembers if its index is not pinned."""
+"""How many results of ``key_at`` a table remembers if its index is not pinned."""
 
 _BLOCK: Final = PieceKind.BLOCK
 _NO_CACHE: Final[BlockCache] = Cache(0)
@@ -71,11 +72,13 @@ class LargeValues(Enum):
     WHOLE = "whole"
     HEADS = "heads"
     DEFERRED = "deferred"
-    """A reference, which ``loaded`` replaces if the row is still there after a merge."""
+    """A reference to the value. A merge discards outdated rows without reading their values, and
+    ``loaded`` then reads the values of the remaining rows."""
 
 
 class _Deferred:
-    """A large value that has not been read. Its length paces the read-ahead of a merge."""
+    """A large value that has not been read. Its ``len`` is the size of its block, so that a merge
+    can count the value against its read-ahead limit."""
 
     __slots__ = ("_block", "_cache", "_file", "_index")
 
@@ -113,15 +116,16 @@ class Table:
     Attributes:
         meta: the table's entry in the manifest.
         file: its file, which all results of ``with_meta`` share.
-        heads: where the heads of its large values are; ``None`` if it has none.
-        parts: reads what is not pinned.
+        heads: where the copies of the first bytes of large values are; ``None`` if the table has no
+            such copies.
+        parts: reads the index and the filter in small parts while they are not pinned.
         words: words of a pinned Bloom filter, once loaded. ``View.find`` checks them itself, which
             saves most calls of ``get``.
         index_bytes: about the memory that the index takes if it is pinned.
         memory_bytes: memory of what is pinned and loaded.
         filter_negatives: look-ups that the filter answered with "absent".
         filter_passes: look-ups that the filter let through.
-        filter_false: false positives among these.
+        filter_false: look-ups that the filter let through for a key that the table lacks.
         filter_rebuilt: the filter in the file was damaged.
 
     With ``damaged_ok``, a file with a damaged header, footer or length can be opened as well, to be
@@ -192,7 +196,8 @@ class Table:
         self.index_bytes = encoded_bytes + DECODED_ENTRY_BYTES * entries
 
     def with_meta(self, meta: TableMeta) -> Table:
-        """The same table with other dropped ranges. Readers of this one keep the earlier ranges."""
+        """Return a copy of this object with the dropped ranges of ``meta``. Readers of the original
+        object keep the earlier ranges."""
         table = copy(self)
         table.meta = meta
         return table
@@ -239,8 +244,9 @@ class Table:
             offset, end, last_key = self.parts.locate(key)
         if heads := self.heads:
             if key != last_key:
-                # A block above this size holds only its last key. To ask the heads about a smaller
-                # block would cost as much as to read it.
+                # A block larger than ``plain_bytes_max`` holds one large value, under its last key,
+                # so it cannot hold ``key``. A smaller block is simply read: to find out whether it
+                # holds a large value would cost as much as that read.
                 if end - offset > heads.plain_bytes_max:
                     self.filter_false += 1
                     return MISSING
@@ -253,7 +259,8 @@ class Table:
             except TableDamaged as error:
                 raise self.file.damaged(error.reason, self.block_keys(key)) from error
             self._blocks.offer(self._id | offset, block)
-        # A block stores the lowest byte of each key's hash, and compares only keys that match it.
+        # A block stores the lowest byte of each key's hash. ``find`` compares only the keys whose
+        # byte matches.
         found = find(block, key, hash & 0xFF)
         if found is MISSING:
             self.filter_false += 1
@@ -262,7 +269,7 @@ class Table:
     def warm(self) -> None:
         """Load what is pinned, so that the first reader need not wait for it."""
         if self.words is None:
-            self._pinned_filter()  # before it loads a filter, it loads the index, if pinned
+            self._pinned_filter()  # this also loads the index, if that is pinned too
 
     def rows(
         self, start: bytes, end: bytes | None, large: LargeValues = LargeValues.WHOLE
@@ -381,7 +388,8 @@ class Table:
             start, end = (start, low) if reverse else (high, end)
 
     def block_keys(self, key: bytes) -> Range:
-        """The key range of the block for a key, which must not lie behind the table's last one."""
+        """The key range of the block that may hold ``key``. The key must not be greater than the
+        table's last key."""
         index = next(iter(self._slices(key)))
         return self.file.block_keys(index, bisect_left(index.last_keys, key))
 
@@ -390,8 +398,8 @@ class Table:
         return [key for index in self._slices(b"") for key in index.last_keys]
 
     def row_at(self, share: float, large: LargeValues = LargeValues.WHOLE) -> Row:
-        """A sample: the row that lies this far into the table's bytes, from 0 to 1. It may be in
-        a dropped range."""
+        """Return a sample row. ``share`` says how far into the table's bytes it lies: 0 is the
+        start, and 1 is the end. The row may be in a dropped range."""
         at = HEADER_BYTES + share * (self.file.footer().index - HEADER_BYTES)
         index = self._index or self._pinned_index() or self.parts.slice_at(at)
         offsets = index.offsets
@@ -407,7 +415,7 @@ class Table:
 
     def key_at(self, share: float) -> tuple[bytes, int | None]:
         """The key of ``row_at``, and about the size of its value; ``None`` for a deletion marker.
-        The result is remembered, so ask for few shares."""
+        Results stay in memory, so callers should use only a few different values of ``share``."""
         if (row := self._keys_at.get(share)) is None:
             key, value = self.row_at(share, LargeValues.DEFERRED)
             row = key, None if value is None else len(value)
@@ -467,7 +475,7 @@ class Table:
                 rows = decode_block(self.file.read_block(index, block))
                 hashes += map(bloom_filter.key_hash, map(_key_of, rows))
         except TableDamaged:
-            # The keys of that block are unknown, so the filter must not exclude any key.
+            # The keys of a damaged block are unknown, so the filter must not exclude any key.
             return bloom_filter.OPEN
         return bloom_filter.build(hashes, len(hashes), REBUILT_BITS)
 

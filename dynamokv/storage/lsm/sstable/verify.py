@@ -1,8 +1,9 @@
-"""SSTable verification, for a scrub: finds damage before a read meets it.
+"""SSTable verification, for a periodic check of the files: finds damage before a read meets it.
 
 A table consists of *pieces*, each with a checksum: blocks of rows, the index, the Bloom filter and
-the properties. Checksums find damage by the disk, but not a table that was written wrongly. So the
-pieces are also compared with each other, and with the table's entry in the manifest.
+the properties (metadata such as the number of rows). Checksums find damage by the disk, but not a
+table that was written wrongly. So the pieces are also compared with each other, and with the
+table's entry in the manifest.
 """
 
 from __future__ import annotations
@@ -88,7 +89,7 @@ def _findings(file: TableFile, meta: TableMeta) -> Iterator[tuple[Range, str]]:
 
 @dataclass(slots=True)
 class _Counts:
-    """Totals of the valid blocks so far. ``bad`` counts the other blocks."""
+    """Totals of the valid blocks so far. ``bad`` counts the blocks that failed a check."""
 
     rows: int = 0
     deletions: int = 0
@@ -106,8 +107,9 @@ def _digest(file: TableFile) -> bytes:
 
 
 def _parts_agree(file: TableFile, index: BlockIndex) -> bool:
-    """Compare the index with its second copy, which a large table keeps in small *parts*. Damage to
-    the parts themselves is found by the checksum of the properties, which covers them."""
+    """Compare the index with its second copy, which a large table keeps in small *parts*. Damaged
+    parts are not reported here. They are stored among the table's properties, so the checksum of
+    the properties finds that damage."""
     at = 0
     for part in TableParts(file, Cache(0)).slices(b""):
         end = at + len(part.last_keys)
@@ -141,13 +143,14 @@ def _check_block(
         raise CorruptionError("the block's hash tags do not match its keys")
     masks = bloom_filter.masks()
     size = len(words)
-    # The filter is stored inverted: a bit of a key's mask that is set means that the key is absent.
+    # The filter is stored inverted: a key is absent if its word has any bit of the key's mask set.
     if any(words[hash % size] & masks[hash >> bloom_filter.MASK_SHIFT] for hash in hashes):
         raise CorruptionError("the Bloom filter reports a key of the block as absent")
     place = index.offsets[block : block + 2]
     if heads and heads.has_head(*place):
         # Only a block of one row may have a head. A damaged head is read as ``None``, and is not
-        # reported here, because the checksum of the properties covers it.
+        # reported here, because the heads are stored among the table's properties, whose checksum
+        # is checked later.
         head = (rows[0][1] or b"")[:ROW_HEAD_BYTES]
         if len(rows) > 1 or not head or heads.head(*place) not in (head, None):
             raise CorruptionError("the block does not match the SSTable's copy of its first bytes")

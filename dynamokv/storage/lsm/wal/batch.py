@@ -7,7 +7,8 @@
     record = checksum u64 | length u32 | type u8 | sequence u64 | batch
 
 ``encode_row_record`` is the fast path for the most frequent record, a batch with one row. It
-produces the same bytes as ``encode_batch`` followed by ``framing``, in half the time.
+produces the same bytes as ``encode_batch`` followed by the general record encoder in
+``framing.py``, in half the time.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ def decode_batch(payload: bytes) -> list[Row]:
     """Decode a batch.
 
     Raises:
-        CorruptionError: it is invalid although its checksum holds: its writer has a bug.
+        CorruptionError: the batch is malformed. Its checksum was valid, so its writer has a bug.
     """
     rows: list[Row] = []
     try:
@@ -126,7 +127,7 @@ _BATCH: Final = int(RecordType.BATCH)
 
 
 def encode_row_record(seed: int, sequence: int, key: bytes, value: bytes | None) -> bytes:
-    """Encode the record of a batch with this one row. ``seed`` is that of the file's checksums.
+    """Encode the record of a batch with this one row. ``seed`` seeds the log's checksums.
 
     Raises:
         UsageError: the key or the value is too large for the format.

@@ -1,15 +1,15 @@
 """Write-ahead log: the file that takes the writes, and the switch from one log to the next.
 
 Each write is appended to the log, so that a restart can rebuild the memtable. A new memtable gets a
-new log, so that the old one can be deleted after the flush. Each record has a *sequence*, which
-counts on across all logs.
+new log, so that the old log can be deleted after the flush. Each record has a number, its
+*sequence*. The numbering continues from one log to the next.
 
 Invariants:
 
 - A new log starts only after the previous one is synced. So a power cut removes the end of the
   write history, never a part from its middle.
 - The file name of a log is durable before its first record. Otherwise a power cut could remove the
-  log with synced records.
+  whole file, although its records were synced.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ class WriteAheadLog:
     Attributes:
         writer: appends to the current file.
         mark: how far the logs were synced.
-        torn: the recovered log still ends in a partial record, its *torn tail*, which is the
-            evidence of a loss. Writes must wait until the loss is recorded elsewhere and the tail
-            is removed (``cut``).
+        torn: a recovered log still ends in a partial record, its *torn tail*. The tail is the only
+            evidence that a write may have been lost. So writes must wait until that loss is
+            recorded in the manifest and the tail is removed (``cut``).
     """
 
     def __init__(self, files: FileSystem, directory: Path, salt: Callable[[], bytes]) -> None:
@@ -50,8 +50,9 @@ class WriteAheadLog:
     def begin(self, number: int, proven: int | None = None) -> None:
         """Switch to a new log with this number. The caller has synced the current one, if any.
 
-        The header says that all records before the new log are on the disk. A recovery cannot know
-        that, and passes ``proven``: the header then claims only the records below that sequence.
+        The new log's header normally says that all earlier records are on the disk. After a crash,
+        the store cannot know that of the records that it has recovered. It then passes ``proven``,
+        and the header says so only of the records below that sequence.
 
         Raises:
             OSError: there is no new log; the current one stays in use.
@@ -83,15 +84,15 @@ class WriteAheadLog:
         """
         file = self._files.open_append(self._directory / file_name(FileType.WAL, last.number))
         self.writer.switch_to(file, last.number, salt, last.size_bytes, last.end_sequence)
-        # Rows and names from a killed process may be in the page cache only. From here on they are
-        # served, so they must be durable.
+        # If the previous process was killed, its last records and the log's file name may be in the
+        # page cache only. Reads will now return these rows, so they must be durable.
         file.sync()
         self._files.sync_dir(self._directory)
         self._first_sequence = last.first_sequence
         self.torn = torn
 
     def cut(self) -> None:
-        """Remove the torn tail, after the loss was recorded elsewhere, durably.
+        """Remove the torn tail. The caller has recorded durably that a write may have been lost.
 
         Raises:
             StorageError: the store takes no more writes.

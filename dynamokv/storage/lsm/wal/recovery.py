@@ -15,11 +15,12 @@ The rules, which ``docs/formats/wal.md`` explains:
   lost.
 - Invalid bytes are a lost record too, even at the end of the last log, if they lie below the
   *synced mark*: the sequence up to which the log is known to have been on the disk.
-- A start that was interrupted leaves a next log as well. That log's header claims only that the
-  batches in tables are durable, because the records that the start read from the logs may never
-  have been on the disk. So such a log proves no loss.
-- All other invalid bytes are damage. The valid rows around them count, and the file is kept for
-  inspection.
+- Opening the store creates a new log too, and may itself be interrupted by a crash. The records
+  that this opening read from the older logs may never have reached the disk. So the new log's
+  header claims only that the batches in tables are durable, and the next opening does not mistake
+  those records for lost ones.
+- All other invalid bytes are damage. The valid rows around them are applied, and the file is kept
+  for inspection.
 """
 
 from __future__ import annotations
@@ -47,8 +48,8 @@ from dynamokv.storage.lsm.wal.batch import decode_batch
 
 @dataclass(slots=True)
 class FoundLogs:
-    """The recovered rows and logs. The store then starts a new log. Only on a full disk, and
-    without ``faults``, does it continue the last of these."""
+    """The recovered rows and logs. The store then starts a new log. It appends to the last
+    recovered log instead only if the disk is full and there are no ``faults``."""
 
     rows: dict[bytes, bytes | None] = field(default_factory=dict)
     sequence: int = 0
@@ -63,8 +64,8 @@ class FoundLogs:
 def recover_logs(
     files: FileSystem, directory: Path, numbers: Sequence[int], sequence: int, synced: int = 0
 ) -> FoundLogs:
-    """Read these logs, oldest first. ``sequence``: that of the first record that is in no table.
-    All records below ``synced`` were on the disk.
+    """Read these logs, oldest first. ``sequence`` is the number of the first record that is in no
+    table. All records below ``synced`` were on the disk.
 
     Raises:
         CorruptionError: a log is of a newer format version.
@@ -96,7 +97,8 @@ class _Recovery:
         data, fault = read_or_fault(self._files, self._directory, name)
         header = self._header(name, data)
         if fault is None and header.fault is not None:
-            # Damage even in the last log: a header is synced before the file gets its name.
+            # A crash cannot tear a header, which is synced before the file gets its name. So an
+            # invalid header is damage, even in the last log.
             fault = FileFault(name, 0, header.fault)
         self._check_previous_tail(missed=fault is not None or header.sequence > found.sequence)
         if fault is not None:
@@ -115,7 +117,8 @@ class _Recovery:
             if isinstance(item, FramedRecord):
                 self._replay_record(name, item)
             elif item.end == len(data) and not item.gave_up:
-                # A tail, unless the search for a further valid record ``gave_up`` before the end.
+                # Invalid bytes up to the end of the file are a torn tail. But if the search for a
+                # further valid record ``gave_up``, they may hide records, and count as damage.
                 end = item.offset
                 found.cut_bytes += item.end - item.offset
                 self._tail = item
@@ -129,7 +132,7 @@ class _Recovery:
         found.logs.append(LogPart(number, end, first, found.sequence))
 
     def lost_end(self, synced: int) -> None:
-        """The last log ends before records that were synced."""
+        """Report that synced records are missing from the end of the last log."""
         found = self.found
         self._check_previous_tail(missed=True)
         last = found.logs[-1]
@@ -141,7 +144,8 @@ class _Recovery:
         found.sequence = synced
 
     def _check_previous_tail(self, *, missed: bool) -> None:
-        """Decide on the tail of the previous log: if a record is missing now, it was damage."""
+        """Decide whether the invalid bytes at the end of the previous log were damage. They were if
+        ``missed`` is true, which means that a record is missing after that log."""
         tail = self._tail
         self._tail = None
         if tail is not None and missed:

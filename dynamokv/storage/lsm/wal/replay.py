@@ -3,13 +3,14 @@
 Records and batches are decoded together. So the most frequent record, a batch of one row, costs one
 ``unpack`` and three copies. Replay takes half of the time of a flush.
 
-A record has these fields. ``HEAD`` unpacks the first seven, and the checksum covers all after it::
+A record has these fields. ``HEAD`` unpacks the first seven, and the checksum covers all the
+others::
 
     checksum length type sequence | count key_bytes value_bytes key value [further rows]
     <------- RECORD_BYTES ------->  <------------------- length ----------------------->
 
-The log is read in pieces. It is as large as its memtable, and holding all of it beside the rows
-would double the memory of a flush.
+The log is read in pieces. The whole log is as large as its memtable, and holding all of it beside
+the rows would double the memory of a flush.
 """
 
 from __future__ import annotations
@@ -66,8 +67,8 @@ def replay(
         used = replayer.apply_records(data)
         if is_last_piece and 0 < len(data) - used < HEAD.size:
             used += replayer.apply_short_record(data[used:])
-        # If not even one record was whole, read again with its size. The next line compares that
-        # size with the file, so a damaged length cannot cause a huge read.
+        # If not even one record was whole, read again with the size of that record. The check below
+        # compares that size with the file, so a damaged length cannot cause a huge read.
         wanted = PIECE_BYTES if used else replayer.record_bytes(data)
         if not used and (is_last_piece or wanted > size_bytes - at):
             raise CorruptionError(f"the write-ahead log has no valid record at offset {at}")
@@ -105,7 +106,7 @@ class _Replayer:
             end = offset + RECORD_BYTES + length
             if end > size:
                 break
-            body = data[offset + 8 : end]  # all after the checksum, which has 8 bytes
+            body = data[offset + 8 : end]  # skips the 8 bytes of the checksum
             if checksum != xxh3_64_intdigest(body, seed):
                 raise CorruptionError(f"batch {sequence} of the write-ahead log fails its checksum")
             if type != _BATCH or found_sequence != sequence:

@@ -1,8 +1,9 @@
-"""The synced mark: a small file that says how far the logs were on the disk.
+"""The synced mark: a small file that says how far the write-ahead logs have been synced to the
+disk.
 
 A log that has lost its end looks like one whose last write was interrupted. The mark tells the two
-apart: a crash never removes a record that was synced. Its ``sequence`` is the number of the first
-record that may not have been synced.
+apart: a crash never removes a record that was synced. The mark's ``sequence`` is the number of the
+first record that may not have been synced.
 
 ::
 
@@ -12,8 +13,8 @@ Rules:
     - The mark is written after the sync that it reports, so it never claims too much. It may claim
       too little, or be torn or missing. So it needs no sync, and no write waits for it.
     - If the store finds a log or the manifest damaged when it is opened, it sets ``damaged``,
-      because its recovery removes the evidence. The flag is synced, and stays until the member's
-      reaction to the possible loss of writes is durable.
+      because its recovery removes the evidence. The flag is synced, and stays until the member has
+      handled the possible loss of writes, and has recorded that durably.
 """
 
 from __future__ import annotations
@@ -41,7 +42,8 @@ def encode_mark(sequence: int, *, damaged: bool) -> bytes:
 
 
 def decode_mark(data: bytes) -> tuple[int, bool]:
-    """The sequence and the flag; 0 and False for bytes that are no mark."""
+    """Return the sequence and the flag ``damaged``; 0 and False if the bytes are not a valid
+    mark."""
     fields = data[: _FIELDS.size]
     checksum = data[_FIELDS.size :]
     if checksum != xxh3_64_digest(fields) or fields[0] != VERSION:
@@ -81,7 +83,7 @@ class SyncedMark:
                 self.sequence = sequence
 
     def set_damaged(self, damaged: bool) -> None:
-        """Set or clear the flag, durably. Raises ``OSError``."""
+        """Set or clear the flag ``damaged``, durably. Raises ``OSError``."""
         with self._lock:
             if damaged != self.damaged:
                 write_file(self._files, self._path, [encode_mark(self.sequence, damaged=damaged)])
