@@ -32,10 +32,11 @@ from dynamokv.testing.simulation.memory import apply_to_dict
 from dynamokv.types import NODE_ID_BYTES
 
 KEY_BYTES_MAX: Final = len(HINTS) + NODE_ID_BYTES + ROW_KEY_BYTES_MAX
-"""The longest key of a store: that of a hint."""
+"""The longest key of a store. It is the key of a hint, a write that is kept for another member."""
 
 VALUE_BYTES_MAX: Final = 3 * limits.RECORD_BYTES_MAX
-"""The merged record of three owners, each of which has reached the limit during a partition."""
+"""The largest value of a store. During a network partition, each of a key's three owners may fill
+its record up to the size limit, and the three records are then merged."""
 
 END: Final = b"\xff" * KEY_BYTES_MAX
 """After every key of these tests."""
@@ -48,11 +49,13 @@ class EngineConformance:
             engine = MyEngine
 
     They cover reads, scans, threads, locking, reopening, a crash during a write, a full disk, and a
-    real member. Those of ``drop``, ``checkpoint`` and ``head`` are skipped if the engine lacks
-    these methods. Those of ``walk`` then use ``scan``, as a member does.
+    real member. The tests of ``drop``, ``checkpoint`` and ``head`` are skipped if the engine lacks
+    these methods. If it lacks ``walk``, the tests of ``walk`` use ``scan`` instead, as a member
+    does.
 
-    A crash is a copy of the open store's directory, so no test can tell whether ``sync`` really
-    reaches the disk. For a full disk, the size of this process's files is limited during one call.
+    A crash is simulated by copying the open store's directory, so no test can tell whether ``sync``
+    really reaches the disk. A full disk is simulated by limiting the size of this process's files
+    during one call.
 
     Attributes:
         engine: anything that the setting ``engine`` takes.
@@ -157,7 +160,7 @@ class EngineConformance:
         store = self.open(tmp_path)
         value = random.Random(1).randbytes(VALUE_BYTES_MAX)
         store.apply([(b"a", value)], sync=True)
-        is_intact = store.get(b"a") == value  # apart from the assertion, which would print it
+        is_intact = store.get(b"a") == value  # a failing assert would print the huge value
         assert is_intact
 
     def test_a_batch_may_have_many_rows(self, tmp_path: Path) -> None:
@@ -231,7 +234,8 @@ class EngineConformance:
         rows = [(bytes([group, number]), b"1") for group in range(4) for number in range(20)]
         store.apply(rows, sync=False)
         scans = [store.scan(bytes([group, 0]), bytes([group + 1, 0])) for group in range(4)]
-        # These take the memory of the bounds, if a library in C only has pointers to them.
+        # If the engine only gave a C library pointers to the bounds, the bounds have been freed.
+        # These objects then overwrite their memory, and the scans go wrong.
         others = [bytes([0, number]) for number in range(200)]
         assert [row for scan in scans for row in scan] == rows
         del others
@@ -493,7 +497,8 @@ class QuarantineConformance:
     LATER: Final = b"later" * 4
 
     def _refused_and_gone(self, store: StorageEngine) -> tuple[list[bytes], list[bytes]]:
-        """The keys whose reads fail, and those without a value. The others have the later one."""
+        """Return the keys whose reads fail, and the keys without a value. Assert that all other
+        keys have the value ``LATER``."""
         refused = []
         gone = []
         for key in self.KEYS:
@@ -544,7 +549,7 @@ class QuarantineConformance:
 
 
 def all_rows(store: StorageEngine) -> dict[bytes, bytes]:
-    """The rows of a whole scan, whose order and types are checked."""
+    """Scan the whole store, check the order and the types of the rows, and return them."""
     scan = store.scan(b"", END)
     assert isinstance(scan, Iterator), "scan must return an iterator"
     rows = list(scan)
@@ -565,7 +570,8 @@ def check_walks(store: StorageEngine, start: bytes, end: bytes, expected: Sequen
 
 
 def _check_heads(store: StorageEngine, rows: dict[bytes, bytes | None]) -> None:
-    """Check the three ways to read heads, for all of these rows but the first and the last."""
+    """Check the three methods that read *heads*, the first bytes of values, for all of these rows
+    but the first and the last."""
     heads = cast("ReadsHeads", store)
     (_, *keys, end) = sorted(rows)
     reads: dict[str, Sequence[Row]] = {
@@ -585,13 +591,14 @@ def _check_heads(store: StorageEngine, rows: dict[bytes, bytes | None]) -> None:
 
 
 def _random_batch(rng: random.Random) -> list[Row]:
-    """A few rows of few keys, so that they often meet."""
+    """A few rows. There are only 30 keys, so batches often write the same key."""
     keys = [b"%d" % rng.randrange(30) for _ in range(rng.randrange(6))]
     return [(key, None if rng.random() < 0.2 else rng.randbytes(rng.randrange(50))) for key in keys]
 
 
 def _skip(reason: str) -> NoReturn:
-    """Skip the test. pytest 9.0.0 takes the exception of ``unittest`` for a failure."""
+    """Skip the test. Use pytest's own exception if possible, because pytest 9.0.0 reports
+    ``SkipTest`` as a failure."""
     pytest = sys.modules.get("pytest")
     raise (SkipTest if pytest is None else pytest.skip.Exception)(reason)
 
@@ -599,8 +606,9 @@ def _skip(reason: str) -> NoReturn:
 def _change(
     large_bytes: int, small_rows: int = 0
 ) -> tuple[dict[bytes, bytes], list[Row], dict[bytes, bytes]]:
-    """Some rows, a batch with one large value between small changes, and the rows after it.
-    ``small_rows`` more come first, for an engine that commits a long batch in pieces."""
+    """Return a store's initial rows, a batch, and the rows after that batch. The batch has one
+    large value between small changes. It begins with ``small_rows`` further rows, to catch an
+    engine that commits a long batch in pieces."""
     before = dict.fromkeys((b"a", b"b", b"d", b"e", b"untouched"), b"old")
     large = random.Random(3).randbytes(large_bytes)
     batch: list[Row] = [(b"a", b"new"), (b"b", None), (b"c", large), (b"d", None), (b"e", b"new")]

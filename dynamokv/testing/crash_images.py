@@ -15,17 +15,20 @@ from pathlib import Path
 from typing import Final
 
 IMAGES_MAX: Final = 12
-"""Crash images of one call. Each costs a copy, and an opening of the engine."""
+"""The most crash images that are taken during one call. Each costs a copy, and an opening of the
+engine."""
 
 COPIES_MAX: Final = 200
-"""Attempts at one image while the engine's own threads change its files."""
+"""The most attempts to take one image. A copy is repeated if the engine's own threads have changed
+its files meanwhile."""
 
 
 def crash_image(directory: Path, target: Path) -> Path:
     """Copy a directory as it is at one moment, and return the copy."""
     for _ in range(COPIES_MAX):
         before = _file_states(directory)
-        # In another process: to close a file here would release the engine's POSIX locks on it.
+        # Another process copies, because closing a file in this process would release the engine's
+        # POSIX locks on that file.
         copy = subprocess.run(["cp", "-R", directory, target], capture_output=True, check=False)
         if copy.returncode == 0 and _file_states(directory) == before:
             return target
@@ -34,8 +37,8 @@ def crash_image(directory: Path, target: Path) -> Path:
 
 
 def crash_images_during(call: Callable[[], object], directory: Path, folder: Path) -> list[Path]:
-    """Make the call, and take a crash image into ``folder`` whenever it has changed a file. The
-    files are compared each time that a function returns."""
+    """Run ``call``, and put a crash image into ``folder`` whenever it has changed a file. A
+    profiler hook looks for such changes each time that any function returns."""
     images: list[Path] = []
     last = _file_states(directory)
 
@@ -66,7 +69,8 @@ def _file_states(directory: Path) -> dict[Path, tuple[int, int, int]]:
 
 @contextmanager
 def files_limited_to(size_bytes: int) -> Iterator[None]:
-    """Let every write of this process fail beyond this size of its file, as on a full disk."""
+    """Within the block, every write of this process fails if it would make a file larger than
+    ``size_bytes``. This imitates a full disk."""
     import resource  # only POSIX has it, and this module has to import everywhere
 
     before = resource.getrlimit(resource.RLIMIT_FSIZE)

@@ -1,5 +1,5 @@
-"""A simulated disk: ``ports.FileSystem`` in memory. It fails, runs full or ends its process at a
-chosen call, and then shows which data a restart may find.
+"""A simulated disk: ``ports.FileSystem`` in memory. At a chosen call, it can fail, run full, or
+crash the process that uses it. It then shows which data a restart may find.
 
     disk = SimulatedDisk()
     disk.crash_at = 17
@@ -52,9 +52,10 @@ class SimulatedDisk:
     Attributes:
         crash_at: number of the call at which the process ends. All later calls raise ``Crash`` too,
             so that no clean-up code has an effect.
-        crash_share: how much of that call is done, if it is an append.
+        crash_share: if the call ``crash_at`` is an append, the share of its bytes that is written.
         faults: other failures.
-        capacity_bytes: limit of all files together; ``None`` for none. An append beyond it is cut.
+        capacity_bytes: limit of all files together; ``None`` for no limit. An append beyond the
+            limit writes what fits, and then fails.
         full_error: the error of such an append: ``ENOSPC`` or ``EDQUOT``.
         sector_bytes: size of an atomic write. A smaller size can tear shorter files.
         on_call: called before each call, for example to count it, or to inspect the disk.
@@ -82,15 +83,17 @@ class SimulatedDisk:
         self.tracing = tracing
         self.crashed = False
         # The tree of directories and files. Their ``visible`` content is what the process sees,
-        # synced or not. ``step`` changes names atomically, and ``sync_dir`` makes that durable.
+        # synced or not. ``image.step`` changes names atomically, and ``image.sync_dir`` makes such
+        # changes durable.
         self.image = Image() if image is None else image
         self.open_files: weakref.WeakSet[_File] = weakref.WeakSet()
         self._turn = threading.RLock()  # held during each call
 
-    # The port.
+    # The methods of ``ports.FileSystem``.
 
     def make_dir(self, path: Path) -> None:
-        """Create a directory and its parents. All are durable on return, also existing ones."""
+        """Create a directory and its parents. On return they are all durable, including those that
+        existed before."""
         with self._turn:
             for at in (*reversed(path.parents), path):
                 node = self.image.find(at)
@@ -113,7 +116,7 @@ class SimulatedDisk:
             return bytes(self.image.file(path).visible)
 
     def open_read(self, path: Path) -> SimulatedReadFile:
-        """Open for reading. For a directory this call already fails, not only the first read."""
+        """Open for reading. If the path is a directory, this call fails at once."""
         with _TrackedCall(self, Operation.OPEN_READ, path):
             return SimulatedReadFile(self, path, self.image.file(path))
 
@@ -137,7 +140,7 @@ class SimulatedDisk:
             if isinstance(moved, Directory) and source in target.parents:
                 raise os_error(errno.EINVAL, source)
             if moved is replaced:
-                # POSIX: two names for one file both stay.
+                # As in POSIX, if both names belong to the same file, both stay.
                 return
             if isinstance(moved, Directory) and isinstance(replaced, Inode):
                 raise os_error(errno.ENOTDIR, source)
@@ -175,7 +178,7 @@ class SimulatedDisk:
                 raise os_error(errno.EPERM, target)
             self.image.step(NameChange(directory, target.name, linked))
 
-    # For the test: these do not count as calls.
+    # Methods for the test itself. They do not count as disk calls, and no fault affects them.
 
     @property
     def is_watched(self) -> bool:
@@ -193,8 +196,8 @@ class SimulatedDisk:
         return disk
 
     def survivors(self, limit: int) -> Iterator[tuple[Loss, SimulatedDisk]]:
-        """Yield ``limit`` pairs of a loss and the disk that survives it, the most revealing losses
-        first."""
+        """Yield ``limit`` pairs of a loss and the disk that survives it, beginning with the losses
+        that are most likely to reveal a bug."""
         for loss in islice(losses(), limit):
             yield loss, self.survivor(loss)
 
@@ -249,8 +252,9 @@ class SimulatedDisk:
 class _TrackedCall:
     """The context manager around every call of the disk. It counts the call, and raises its fault.
 
-    The ``with`` body does the call's work. It is skipped if the whole call fails. If the call fails
-    halfway, the body gets the fault, does that part of the work, and the error is raised after it.
+    The ``with`` body does the call's work. The body is skipped if the whole call fails. If the call
+    fails halfway, ``with`` gives the body the ``Fault``, which says how much of the work to do. The
+    error is raised after the body.
 
     Args:
         what: the operation, the path, and perhaps size and offset, as for ``Call``.
@@ -280,7 +284,8 @@ class _TrackedCall:
                 disk.on_call(call)
             self._fault = fault = disk._what_fails(call)
             # ``done`` is the share of the call that takes effect. A call that cannot fail halfway
-            # does nothing below 1.0. At 1.0 it does its work, and ``__exit__`` raises the error.
+            # has no effect if ``done`` is below 1.0. If ``done`` is 1.0, the call does its work,
+            # and ``__exit__`` then raises the error.
             if fault is not None and call.operation not in _PARTIAL and fault.done < 1.0:
                 raise os_error(fault.error, call.path)
         except BaseException:
@@ -301,8 +306,8 @@ class _TrackedCall:
 
 
 class _File:
-    """Base of open files. A file is open for one purpose, so derived classes have the
-    operations."""
+    """Base of open files. A file is open either for reading or for appending, and each has a
+    subclass."""
 
     def __init__(self, disk: SimulatedDisk, path: Path, inode: Inode) -> None:
         self.path = path
@@ -312,7 +317,7 @@ class _File:
         disk.open_files.add(self)
 
     def _check(self) -> None:
-        # After a crash, mistakes are ignored.
+        # After a crash, clean-up code may use a closed file, and gets ``Crash`` instead.
         if self.closed and not self._disk.crashed:
             raise ValueError(f"{self.path} is used after it was closed")
 
@@ -352,7 +357,7 @@ class SimulatedAppendFile(_File):
     """``ports.AppendFile``."""
 
     def append(self, data: bytes) -> None:
-        """Write at the present end of the file, also if another open file has moved it."""
+        """Write at the present end of the file, even if another handle has changed its length."""
         self._check()
         with _TrackedCall(self._disk, Operation.APPEND, self.path, len(data)) as fault:
             room = len(data) if fault is None else int(fault.done * len(data))
@@ -374,7 +379,7 @@ class SimulatedAppendFile(_File):
             self.inode.change(Resize(size_bytes))
 
     def sync(self) -> None:
-        """Make the content durable, but not the name."""
+        """Make the file's content durable. Its name needs ``sync_dir``."""
         self._check()
         with _TrackedCall(self._disk, Operation.SYNC, self.path) as fault:
             if fault is None:
@@ -384,7 +389,8 @@ class SimulatedAppendFile(_File):
                 self.inode.fail_sync(bytearray(written), reverts=fault.reverts)
 
     def close(self) -> None:
-        """Close without syncing. A second call is an error: it might close another file."""
+        """Close without syncing. A second call is an error: on a real system, the descriptor might
+        belong to another file by then."""
         self._check()
         self._close()
 

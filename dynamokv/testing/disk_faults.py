@@ -72,7 +72,8 @@ class Call(NamedTuple):
 
 
 class Crash(BaseException):
-    """The process ends here. This is no ``Exception``, so that no error handler can catch it."""
+    """The process ends here. This class does not derive from ``Exception``, so that no error
+    handler can catch it."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -84,12 +85,12 @@ class Fault:
         name: the file's name, or its beginning.
         where: a further condition on the call.
         skip: number of matching calls that succeed first.
-        count: number of calls that fail then; ``None``: all.
+        count: number of matching calls that fail after those; ``None`` for all of them.
         error: an ``errno`` value.
         done: how much of the failing call is done. For an append, the share of its bytes. For a
             sync, the share of the unsynced changes that were written before the disk failed. The
-            rest is dropped, and no later sync restores it. Any other call takes full effect if this
-            is 1.0, and otherwise has no effect.
+            rest is dropped, and no later sync restores it. Any other call takes full effect if
+            ``done`` is 1.0, and otherwise has no effect.
         reverts: after a failed sync, the process no longer sees the dropped changes (btrfs).
             Otherwise it still sees them, though they are on no disk (ext4, xfs).
         struck: number of failures so far.

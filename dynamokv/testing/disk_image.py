@@ -2,10 +2,11 @@
 
 Invariants:
 
-- ``visible`` is ``durable`` plus all changes, in order. Only a failed sync breaks this for a file,
-  because it drops changes.
+- ``visible`` is ``durable`` plus all changes, in order. The exception is a file whose sync has
+  failed: the changes that this sync dropped may still be visible.
 - A file's content and its name become durable separately: each has its own sync.
-- Names change in atomic steps (a rename is one). ``journal`` has the steps that are not durable.
+- Names change in atomic steps (a rename is one step). ``journal`` has the steps that are not
+  durable.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ class FileWrite(NamedTuple):
 
     @property
     def weight(self) -> int:
-        """How much it counts when a simulated fault keeps only a share of the unsynced changes."""
+        """The write's length. A simulated fault may keep only a share of a file's unsynced changes,
+        and that share is measured in weights."""
         return len(self.data)
 
 
@@ -48,7 +50,7 @@ class Resize(NamedTuple):
 
     @property
     def weight(self) -> int:
-        """As for ``FileWrite``: it counts like one byte."""
+        """When a fault keeps a share of the unsynced changes, a resize counts as one byte."""
         return 1
 
 
@@ -74,8 +76,9 @@ class Inode:
         self.changes.clear()
 
     def fail_sync(self, written: bytearray, *, reverts: bool) -> None:
-        """A sync has failed after writing this content. The other changes are dropped. With
-        ``reverts``, processes no longer see them either, as on btrfs."""
+        """Record a failed sync. ``written`` is the content that reached the disk, and the changes
+        that it lacks are dropped. With ``reverts``, processes no longer see them either, as on
+        btrfs."""
         self.durable = written
         self.changes.clear()
         if reverts:
@@ -126,7 +129,7 @@ class NameChange(NamedTuple):
 
 
 Step: TypeAlias = tuple[NameChange, ...]
-"""Entries that change atomically."""
+"""Changes of names that happen together, atomically. A rename, for example, has two."""
 
 
 class Image:
@@ -198,8 +201,9 @@ class Image:
         self.journal.append(entries)
 
     def sync_dir(self, directory: Directory) -> None:
-        """Make the steps durable that change this directory, and the earlier steps that they depend
-        on."""
+        """Make all steps that change this directory durable. A step such as a rename may also
+        change a second directory, and then the earlier steps of that directory become durable
+        too."""
         touched = {id(directory)}
         durable: list[Step] = []
         for step in reversed(self.journal):

@@ -5,9 +5,9 @@ The model follows "All File Systems Are Not Created Equal" (Pillai et al., OSDI 
 names are lost independently, a write tears between sectors, and a file system guarantees no order
 of its own.
 
-A file (``Inode``) has its ``durable`` content, and the ``changes`` since its last sync. The
-``weight`` of a write is its length, and that of a resize is 1. The disk's ``journal`` has the
-unsynced changes of names, in atomic *steps*.
+A file (``Inode``) has its ``durable`` content, and the ``changes`` since its last sync. A share of
+these changes is measured by their ``weight``: the length of a write, or 1 for a resize. The disk's
+``journal`` has the unsynced changes of names, in atomic *steps*.
 
 Rules:
 
@@ -15,7 +15,7 @@ Rules:
 - Each file and each directory is independent. A name may survive without the content of its file,
   and the other way round.
 - A change of names, such as a rename, is atomic. If it changes two directories, a ``PowerCut``
-  keeps it only together with the earlier steps of both.
+  keeps it only if it also keeps the earlier steps of both directories.
 """
 
 from __future__ import annotations
@@ -48,8 +48,9 @@ class Kill:
 
 @dataclass(frozen=True, slots=True)
 class PowerCut:
-    """The power failed after a first part of the unsynced changes was written, in order: this share
-    of each file and of each directory. A write that was interrupted is torn at a sector."""
+    """The power failed while the unsynced changes were being written, in order. ``contents`` is the
+    share of each file's changes that reached the disk, and ``names`` is the share of each
+    directory's changes. A write that was interrupted is torn at a sector."""
 
     contents: float
     names: float
@@ -58,9 +59,9 @@ class PowerCut:
 @dataclass(frozen=True, slots=True)
 class Scatter:
     """The power failed, and the disk had written in any order. Each sector of a file has the state
-    after any of its writes, independently of its neighbours. The length is any that the file had,
-    and unwritten parts are zeros or the old bytes. Any steps of a directory may survive. The same
-    seed makes the same choices."""
+    after any of its writes, independently of its neighbours. The file gets any of the lengths that
+    it has had since its last sync, and unwritten parts are zeros or the old bytes. Any subset of a
+    directory's unsynced steps may survive. The same seed makes the same choices."""
 
     seed: int
 
@@ -78,8 +79,8 @@ USUAL_LOSSES: Final[tuple[Loss, ...]] = (
     PowerCut(contents=0.9, names=0.5),
     PowerCut(contents=0.2, names=1.0),
 )
-"""The most revealing ones first. The first five keep contents and names completely or not at all,
-in every combination."""
+"""The losses that are most likely to reveal a bug come first. After ``Kill``, four power cuts keep
+the unsynced contents and names completely or not at all, in every combination."""
 
 
 def losses() -> Iterator[Loss]:
@@ -142,7 +143,8 @@ def scattered(inode: Inode, rng: random.Random, sector_bytes: int) -> bytes:
     size = sizes[-1] if rng.random() < 0.5 else rng.choice(sizes)
     content = bytearray(inode.durable[:size])
     content.extend(bytes(size - len(content)))
-    # Sectors are atomic: each has the first few of the changes. Half of the sectors have them all.
+    # Each sector gets the file's first n changes, with an n of its own. About half of the sectors
+    # get all changes.
     total = len(inode.changes)
     starts = range(0, size, sector_bytes)
     weights = [1] * total + [total or 1]
@@ -166,7 +168,7 @@ def _replay(content: bytearray, start: int, end: int, changes: list[FileWrite | 
 
 
 def _first_steps(journal: list[Step], share: float) -> list[Step]:
-    """The changes of names that survive if each directory has written this share of its own."""
+    """The changes of names that survive if each directory has written this share of its steps."""
     totals = Counter(id(at) for step in journal for at in _directories(step))
     # For each directory, by its ``id``: how many more of its steps survive.
     left = Counter({at: int(share * number) for at, number in totals.items()})

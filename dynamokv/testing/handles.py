@@ -1,8 +1,9 @@
 """Members and clients of a simulated ring, with the public API that applications use.
 
 A ``SimulatedNode`` replaces a ``dynamokv.Node``, and its ``.asynchronous`` an ``AsyncNode``. A
-``SimulatedClient`` replaces a ``Client``, and its ``.asynchronous`` a ``DistributedKVStore``. They
-share the base classes and calls of the real ones, so an application under test accepts them.
+``SimulatedClient`` replaces a ``Client``, and its ``.asynchronous`` a ``DistributedKVStore``. The
+simulated classes have the same base classes and methods as the real classes, so an application
+under test accepts them.
 
 A member's object stays valid when its process is restarted.
 """
@@ -37,8 +38,8 @@ class Participant(HandleWithSession):
     """Base of all members and clients.
 
     Attributes:
-        session: the session of its process, which survives restarts. Its ``running()`` returns the
-            process, and raises if that is down or paused.
+        session: sends the calls of this member or client to its process, and survives restarts.
+            ``session.running()`` returns the process, and raises if the process is down or paused.
     """
 
     def __init__(self, session: SimulatedSession, scope: Scope) -> None:

@@ -21,7 +21,7 @@ from dynamokv.testing.simulation.network import NOTICE_NS
 from dynamokv.testing.simulation.schedule import SECOND
 
 REMEMBERED: Final = 40
-"""Last events that the report of a failed test shows."""
+"""How many of the last events the report of a failed test shows."""
 
 SILENCE_NOTICED_NS: Final = 1 * SECOND
 """Time in which members notice a silent peer, as in production. (The end of a process is noticed at

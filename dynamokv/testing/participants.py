@@ -1,7 +1,7 @@
 """The members and clients of a simulated ring, and how a test names them.
 
 A test may name a process by its object, by its name such as ``"n1"``, or by its index. This module
-resolves all three, and explains a wrong one in a ``UsageError``.
+accepts all three forms, and raises a ``UsageError`` that explains any mistake.
 
 Each participant has a ``session``, which outlasts restarts. The session's ``process.state`` is what
 the protocol knows in that process, such as its view of the ring.
@@ -17,17 +17,18 @@ from dynamokv.testing.handles import Participant, SimulatedClient, SimulatedNode
 from dynamokv.testing.session import SimulatedSession
 
 Which: TypeAlias = SimulatedNode | SimulatedClient | str | int
-"""A member or a client, or its name. For a member also its number, from 0."""
+"""A member or a client, or its name. A member may also be given by its index, from 0."""
 
 
 class Participants:
-    """The members and clients of a ring. All methods raise ``UsageError`` for unknown ones.
+    """The members and clients of a ring. Methods raise ``UsageError`` for an unknown member or
+    client.
 
     A former member, which has left or was removed, is still found by its name or as an object.
 
     Attributes:
         started: the members and former members, in the order of their first start.
-        clients: in the order of their creation.
+        clients: the clients, in the order of their creation.
     """
 
     def __init__(self, nodes: Iterable[SimulatedNode]) -> None:
@@ -94,8 +95,8 @@ class Participants:
         return participant.session
 
     def sides(self, groups: tuple[Iterable[Which], ...]) -> list[list[str]]:
-        """The groups of a partition, by names. A single group is separated from all other
-        members."""
+        """Return the names in each group of a network partition. If only one group is given, all
+        other members form a second group."""
         sides = [self._names(group) for group in groups]
         if len(sides) == 1:
             sides.append([node.name for node in self.nodes if node.name not in sides[0]])

@@ -15,7 +15,7 @@ from dynamokv.testing.simulation.network import Network, Place
 from dynamokv.util.durations import Duration, in_seconds
 
 RoundTrips: TypeAlias = Duration | Mapping[tuple[str, str], Duration]
-"""One round trip between any two places, or one for each pair of names."""
+"""Either one round-trip time for all pairs of places, or a time for each pair of names."""
 
 ROUND_TRIP_SECONDS_MAX: Final = 2.0
 """More than any link on Earth takes. A larger number is most likely in milliseconds."""
@@ -34,8 +34,8 @@ def names_for(members: int, argument: str, names: Sequence[str] | None) -> list[
 
 
 def set_round_trips(network: Network, round_trip: RoundTrips, places: Iterable[Place]) -> None:
-    """Give the network its distances. A mapping must have each pair of ``places``, and may have
-    places that are added later."""
+    """Set the network's round-trip times. A mapping must have an entry for each pair of ``places``.
+    It may also name places that get their first process later."""
     if not isinstance(round_trip, Mapping):
         network.set_round_trip(_checked_seconds(round_trip))
         return
@@ -51,7 +51,8 @@ def set_round_trips(network: Network, round_trip: RoundTrips, places: Iterable[P
 
 
 def require_round_trips(network: Network, places: Iterable[Place]) -> None:
-    """If round trips are given by pairs, no pair may be missing: it would have no delay."""
+    """If round trips are given by pairs, raise ``UsageError`` for a missing pair of places.
+    Messages between these two would otherwise have no extra delay."""
     for pair in combinations(sorted({place.site for place in places}), 2):
         if network.round_trips_ns and pair not in network.round_trips_ns:
             raise UsageError(
@@ -60,7 +61,7 @@ def require_round_trips(network: Network, places: Iterable[Place]) -> None:
 
 
 def checked_name(name: object, places: Iterable[Place]) -> str:
-    """The name of a zone or a region that is among ``places``."""
+    """Return ``name`` if it is a zone or a region of ``places``, or else raise ``UsageError``."""
     known = sorted({name for place in places for name in place if name})
     if not known:
         raise UsageError(

@@ -1,12 +1,12 @@
 """The pytest plug-in: fixtures for simulated rings in virtual time.
 
-pytest imports this file in every run of every project in whose environment dynamokv is installed.
+Wherever dynamokv is installed, pytest imports this file in every run, even for unrelated projects.
 So it imports no more than ``import dynamokv`` does until a test uses a fixture, and it has no
 effect on other tests.
 
 Rules:
     - A test with a ring runs once for each seed, and its id ends with the seed: ``[seed0]``.
-      Without an option or a marker this is seed 0, so that every run of a suite is the same.
+      Without an option or a marker, the only seed is 0, so that every run of a suite is the same.
     - The report of a failed test shows the seed, the state of its rings, and the command that
       repeats it.
 """
@@ -74,8 +74,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Warn of a marker without effect. On a module or a class, a marker applies only to the tests
-    that use a ring, which methods of ``unittest.TestCase`` never do."""
+    """Warn if the marker ``dynamokv_seeds`` has no effect on a test. A marker on a module or a
+    class may cover tests without a ring, so these get no warning. Methods of ``unittest.TestCase``
+    always get one, because they cannot take the fixtures as arguments."""
     for item in items:
         marker = item.get_closest_marker(MARKER)
         params = getattr(getattr(item, "callspec", None), "params", ())
@@ -112,7 +113,7 @@ def _warn(item: pytest.Item, warning: pytest.PytestWarning) -> None:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Add the state of its rings to the report of a failed test."""
+    """If a test has failed, add the state of its rings to its report."""
     report = yield
     if report.failed:
         rings = item.stash.get(_RINGS, [])
@@ -146,7 +147,7 @@ def dynamokv_ring(request: pytest.FixtureRequest, dynamokv_seed: int) -> Iterato
         return ring
 
     yield make
-    # For the report of a fixture that fails after this one.
+    # Save the state of the rings now, in case the teardown of another fixture fails later.
     request.node.stash[_STORIES] = list(map(_story, rings))
     for ring in rings:
         ring.close()
@@ -177,7 +178,8 @@ def _story(ring: Ring) -> str:
 
 
 def _command(item: pytest.Item) -> str:
-    """The command that repeats a test. Its id is relative to the root of its project."""
+    """The command that repeats a test. A test's id is relative to the root of its project, so the
+    command may have to change to that directory first."""
     seed = getattr(item, "funcargs", {}).get("dynamokv_seed", 0)
     folder = item.config.rootpath
     where = (

@@ -54,10 +54,10 @@ class Ring(Closing):
         members: number of members.
         seed: seed of all random choices.
         zones: the zone of each member, such as ``["a", "b", "c"]``.
-        regions: the region of each member, such as ``["eu"] * 3 + ["us"] * 3``. The members of the
-            first one found the ring, and the others join it.
-        round_trip: seconds of a round trip between two regions, or without regions between two
-            zones. Either one number, or one for each pair: ``{("eu", "us"): 0.06, ...}``.
+        regions: the region of each member, such as ``["eu"] * 3 + ["us"] * 3``. The members in the
+            region of ``n1`` create the ring, and the other members then join it.
+        round_trip: seconds of a round trip between two regions, or between two zones if the ring
+            has no regions. Either one number, or one for each pair: ``{("eu", "us"): 0.06, ...}``.
         settings: settings of all members, as for ``dynamokv.join``, for example
             ``durability="interval"``. The environment and configuration files have no effect.
             Read leases are off unless ``read_lease`` is given, so that a fault shows in the next
@@ -93,17 +93,18 @@ class Ring(Closing):
         self.seed = _checked_seed(seed)
         self.cluster = cluster = Cluster(seed)
         cluster.network.latency.set(*LATENCY_NS)
-        # ``_run`` lets virtual time pass. Its ``busy`` keeps other threads out, and raises if the
-        # ring is closed. ``note`` adds a line to the ``story``. Links that break within
-        # ``silently`` send no notice, so peers learn of that only from missing heartbeats.
+        # ``_run`` lets virtual time pass. ``_run.busy()`` keeps other threads out, and raises if
+        # the ring is closed. ``_run.note()`` adds a line to the report that ``story`` returns.
+        # Links that break within ``_run.silently()`` send no notice, so peers learn of the break
+        # only from missing heartbeats.
         self._run = run = LockedCluster(cluster)
         self._sides: list[list[str]] = []  # the names in each group of the present partition
-        self._home = place_of(configs["n1"])  # where a process runs that names no place
+        self._home = place_of(configs["n1"])  # the default region and zone of a process
         places.set_round_trips(cluster.network, round_trip, map(place_of, configs.values()))
         machines = {name: machine_of(cluster, name, config) for name, config in configs.items()}
         founders = [name for name in configs if configs[name].region == configs["n1"].region]
         seeds = [machines[name].address for name in founders]
-        # Start all before any is ready, so that they found the ring together.
+        # Start all founders before any is ready, so that they create the ring together.
         nodes = {name: self._start(machines[name], configs[name], seeds) for name in founders}
         self._participants = Participants(nodes.values())
         self._wait_until_linked()
@@ -204,7 +205,7 @@ class Ring(Closing):
             if region is None:
                 region = self._home.region or None
             config = placed(self._config, zone, region)
-            self._place(f"{name}:1", config)  # which may fail, so before the machine exists
+            self._place(f"{name}:1", config)  # may raise, so create the machine afterwards
             node = self._start(machine_of(self.cluster, name, config), config, seeds)
             participants.started.append(node)
             self._run.note(name, "joins")
@@ -240,13 +241,14 @@ class Ring(Closing):
             self._run.note("ring", f"partition {_shown(sides)}")
 
     def cut_off(self, place: str, *, one_way: bool = False) -> None:
-        """Cut a region or a zone off from all others until ``heal``, with its clients and with the
-        processes that are added to it later. Earlier cuts stay.
+        """Cut a region or a zone off from all others until ``heal``. The cut includes the clients
+        in that place, and processes that are added to it later. Earlier cuts stay.
 
         Args:
             place: the name of the region or the zone.
-            one_way: only the messages that leave the place are lost. Those to it arrive for another
-                second, until the connections time out: it stores writes that it cannot acknowledge.
+            one_way: only the messages that leave the place are lost. Messages to the place still
+                arrive for a second, until the connections time out. So its members store writes
+                that they cannot acknowledge.
 
         Raises:
             UsageError: no member or client is in such a place.
@@ -365,8 +367,9 @@ class Ring(Closing):
     def advance(self, seconds: Duration) -> None:
         """Let ``seconds`` of virtual time pass: values expire, disks sync, and faults are detected.
 
-        Of more than 15 minutes, only some seconds at a time are simulated, and the clocks skip the
-        rest. So a week takes about a second. Locks that are being renewed stay held.
+        If ``seconds`` is more than 15 minutes, only short stretches are simulated, and the clocks
+        skip the time between them. So a simulated week takes about a second. Locks that are being
+        renewed stay held.
 
         Raises:
             UsageError: ``seconds`` is not a positive number.
@@ -454,7 +457,8 @@ class Ring(Closing):
         return SimulatedNode(SimulatedSession(self._run, process), scope, config)
 
     def _place(self, address: str, config: NodeConfig | ClientConfig) -> None:
-        """Put a process where its settings say. Without any, it is beside the first member."""
+        """Put a process where its settings say. If they name no region or zone, it runs beside the
+        first member."""
         network = self.cluster.network
         named = place_of(config)
         # ``site`` is the region, or else the zone. So it is empty if the settings name neither.
@@ -463,7 +467,8 @@ class Ring(Closing):
         network.place(address, region=place.region, zone=place.zone)
 
     def _wait_for_regions(self) -> None:
-        """Wait until each region that has enough members serves, as far as faults allow."""
+        """Wait until each region that has enough members has copied its data. A fault may prevent
+        that, so give up silently after ``HEAL_SECONDS``."""
 
         def have_copied() -> bool:
             records = [node.session.process.state.ring.topology for node in self.nodes]
@@ -493,11 +498,12 @@ def _shown(sides: list[list[str]]) -> str:
 
 
 LATENCY_NS: Final = (100_000, 5_000_000, 4)
-"""Latency of a message, as in a local network: 0.1 ms to 5 ms, and mostly below one. So each seed
-has its own order of events. The three numbers are the arguments of ``Delay.set``."""
+"""Latency of a message, as in a local network: 0.1 ms to 5 ms, and mostly below 1 ms. The latency
+is random, so each seed has its own order of events. The three numbers are the arguments of
+``Delay.set``."""
 
 COMMIT_NS: Final = (100_000, 10_000_000, 4)
-"""Latency of an fsync, with the same distribution."""
+"""Latency of an fsync: 0.1 ms to 10 ms, in the same form as ``LATENCY_NS``."""
 
 PARTITIONS: Final = 32
 """Fewer partitions than a real ring has by default. Anti-entropy compares every partition each
@@ -506,7 +512,7 @@ minute, which is most of the work of an idle ring. A test has few keys, and may 
 _OURS: Final = frozenset(
     {"address", "advertise", "seeds", "data_dir", "engine", "expect_members", "insecure"}
 )
-"""Settings of a member's environment, which the simulation provides."""
+"""Settings that a test may not give, because the simulation provides the network and the disks."""
 
 
 def _checked_count(members: object) -> int:
@@ -550,7 +556,8 @@ def config_of(settings: dict[str, Any]) -> NodeConfig:
 
 
 def placed(config: NodeConfig, zone: str | None, region: str | None) -> NodeConfig:
-    """The configuration of a member in this zone and region, where they are given."""
+    """The configuration of a member in this zone and region. ``None`` leaves that setting as it
+    is."""
     named: dict[str, Any] = {"zone": zone, "region": region}
     given = {setting: name for setting, name in named.items() if name is not None}
     return NodeConfig.load(config, **given) if given else config

@@ -1,15 +1,15 @@
 """Sessions of simulated processes: calls, locks and management calls that wait in virtual time.
 
 A *session* is what a handle of the API, such as a ``Node``, uses to send requests and to wait for
-their replies. A real one waits for an event loop. In a simulation nothing runs by itself, so the
-waiting caller runs the simulation's events, until its reply is there. The calls, their checks and
-their errors are those of production, and only the waiting differs.
+their replies. A real session waits for an event loop. In a simulation nothing runs by itself, so
+the waiting caller runs the simulation's events, until its reply is there. The calls, their checks
+and their errors are those of production, and only the waiting differs.
 
 Rules:
     - Time passes only while a caller waits, and only one thread at a time lets it pass. Other
       threads are served in no deterministic order, so a repeatable test uses one thread.
-    - A call ends with its timeout. The core answers every request by then, unless its process is
-      paused.
+    - A call ends at its timeout at the latest. The *core*, the protocol's state machine, answers
+      every request by then, unless its process is paused.
     - The timers that renew a lock's lease belong to its process. They wait while it is paused, and
       end with it.
     - A lock's callback ``on_lost`` runs between two events of the simulation, so it may make calls
@@ -117,7 +117,8 @@ class SimulatedScheduler(Scheduler):
         return future.result()
 
     def _end_ns(self, seconds: float | None) -> int:
-        # A pause that is rounded to nothing would never bring its caller to the deadline.
+        # Wait at least 1 ns. If a tiny wait were rounded to zero, no time would pass, and a caller
+        # that waits in a loop would never reach its deadline.
         return self._run.cluster.now_ns + max(1, nanoseconds(seconds or WAIT_SECONDS_MAX))
 
     def _step(self, future: Future, end_ns: int, seconds: float | None) -> bool:
@@ -148,7 +149,7 @@ class SimulatedSession(Access):
     Attributes:
         process: its current process, or the last one.
         config: the settings of a member.
-        turnstile: where the API queues tasks that wait for a handle to open, to keep their order.
+        turnstile: a queue for tasks that wait for a handle to open, so that they continue in order.
     """
 
     def __init__(self, run: LockedCluster, process: Process) -> None:
@@ -162,7 +163,7 @@ class SimulatedSession(Access):
 
     @property
     def opened(self) -> bool:
-        """Always True. ``running`` raises the error if the process is down."""
+        """Always True, even if the process is down. Calls then fail in ``running``."""
         return True
 
     def running(self) -> Process:
@@ -180,7 +181,8 @@ class SimulatedSession(Access):
         return self.process
 
     def scheduler(self, *, for_view: bool = False) -> SimulatedScheduler:
-        """What runs the leases of the process. Raises as ``running`` does."""
+        """The scheduler of the process's background work, such as renewing locks. Raises as
+        ``running`` does."""
         self.running()
         return self._scheduler
 
@@ -224,15 +226,17 @@ class SimulatedSession(Access):
         limit_core(process.executor, process.watched, self.config)
 
     def admit_thread(self) -> None:
-        """A simulated process belongs to no event loop, so ``kv.blocking`` is refused on any loop:
-        a test should fail where production would."""
+        """Refuse a call of ``kv.blocking`` on a thread that runs an event loop. Production refuses
+        it on the handle's own loop, and a test should fail there too. A simulated process has no
+        loop of its own, so every loop is refused."""
         if running_loop() is not None:
             raise UsageError(ON_THE_LOOP)
 
     def await_on_loop(
         self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
     ) -> T:
-        """Run a coroutine function of the handle on a loop of its own. It ends in virtual time."""
+        """Run a coroutine function of the handle on a loop of its own. ``seconds`` is ignored,
+        because the calls within time out in virtual time."""
         self.admit_thread()
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
             return runner.run(function())
@@ -245,7 +249,8 @@ class SimulatedSession(Access):
     def linked(self) -> bool:
         """Whether the process is ready and reaches all of its peers."""
         process = self.process
-        # Whether the peers have linked back shows in their own sessions.
+        # Check only this process's links to its peers. Each peer's session checks the other
+        # direction.
         return process.ready and all_linked(process.state, member=False)
 
     @property
@@ -316,7 +321,7 @@ class SimulatedSession(Access):
 
     def _ask(self, messages: list[Any]) -> RequestsInFlight:
         if messages and (call := traced_call.get()):
-            call.note_wait()  # tells the call's tracing span that it was no local hit
+            call.note_wait()  # tells the call's tracing span that it had to wait
         with self.run.lock:
             return RequestsInFlight(self, self.running(), messages)
 
@@ -341,7 +346,7 @@ class RequestsInFlight:
 
     @property
     def over(self) -> bool:
-        """Whether the wait is over: all are answered, the process is down, or the time has
+        """Whether the wait is over: all requests are answered, the process is down, or the time has
         passed."""
         replies = self._process.replies
         answered = all(ticket in replies for ticket in self._tickets)
@@ -361,7 +366,7 @@ class RequestsInFlight:
         name = self._session.name
         for message, reply in zip(self._messages, found, strict=True):
             run.note(name, f"{_shown(message)}: {_outcome(reply)}")
-        if self._messages:  # together they count as one call, of the first one's kind
+        if self._messages:  # counted as one call, of the first request's kind
             self._process.latencies.add(self._messages[0], run.seconds - self._began)
         if missing:
             raise self._error()
@@ -408,8 +413,8 @@ def _outcome(reply: Any) -> str:
 
 
 CHANGE_SECONDS: Final = 60.0
-"""Timeout of a management call that has none, in virtual time. While a blocking call waits, the
-test cannot heal the ring, so the call could wait forever."""
+"""The default timeout of a management call, in virtual time. While a blocking call waits, the test
+cannot heal the ring, so the call could wait forever."""
 
 
 class SimulatedCaller:
@@ -435,8 +440,8 @@ class SimulatedCaller:
 
     def own_view(self) -> management.RingView | None:
         """The members and changes as this process sees them; None if it has to ask a member."""
-        # Only a member has a committer. A paused client cannot ask, so its view is empty, as when
-        # no member answers.
+        # A process with a ``committer`` is a member, which knows the ring itself. A client has to
+        # ask a member. A paused client cannot ask, so its view is empty, as when no member answers.
         if self._process.committer is not None:
             return management.RingView(status.members(self._core), changes(self._core.life))
         return management.RingView({}, {}) if self._process.paused else None

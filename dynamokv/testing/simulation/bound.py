@@ -1,7 +1,7 @@
 """Size limits for the store of a simulated member, so that tests can fill it and see it evict.
 
-A real engine measures how full it is, and tells the core through ``ports.Bounded``. These classes
-do that for a store that is only a dict of rows. ``SimulatedBound`` stands for the setting
+A real engine measures how full it is, and tells the protocol code through ``ports.Bounded``. These
+classes do that for a store that is only a dict of rows. ``SimulatedBound`` stands for the setting
 ``memory_bytes_max``, and ``SimulatedVolume`` for a small disk that other programs share.
 """
 
@@ -18,8 +18,8 @@ from dynamokv.storage.volume import Crowding
 
 
 class SimulatedBound:
-    """``ports.Bounded`` for a disk of rows. The disk itself refuses nothing, so a checker sees by
-    how much a member exceeds its bound."""
+    """``ports.Bounded`` for a store that is a dict of rows. The store itself refuses no write, so a
+    test can see by how much a member exceeds its bound."""
 
     def __init__(self, disk: MemoryEngine, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
@@ -54,8 +54,8 @@ class SimulatedBound:
 
 
 class SimulatedVolume(SimulatedBound):
-    """``ports.SharesVolume`` for a small disk of twice the limit, of which other programs take
-    ``other_bytes()``."""
+    """``ports.SharesVolume`` for a small disk. Its size is twice the initial ``limit_bytes``, of
+    which other programs take ``other_bytes()``."""
 
     def __init__(
         self, disk: MemoryEngine, limit_bytes: int, other_bytes: Callable[[], int]
@@ -72,10 +72,12 @@ class SimulatedVolume(SimulatedBound):
         return self.used_share * self.limit_bytes
 
     def measure(self) -> None:
-        """Follow the space that the other programs leave. The store may fill half of it."""
+        """Set the limit to half of the space that the other programs leave, and measure the
+        store."""
         capacity = self._total_bytes - self._other_bytes()
         self.limit_bytes = max(capacity // 2, 1)
         share = capacity / self._total_bytes
-        # The size near which data is evicted, and whether other programs have made it small.
+        # ``cache_bound`` has the size near which data is evicted, and says whether other programs
+        # have made that size small.
         self.cache_bound = self._crowding.judge(self.data_bytes, self.limit_bytes, share)
         super().measure()

@@ -34,7 +34,8 @@ class NodeClock:
         self.offset_ms = offset_ms
         self._schedule = schedule
         self._frozen_ms: int | None = None
-        # Virtual and local time of the last change of the drift. Integers have no rounding errors.
+        # When the drift was last changed, in virtual time and by this machine's clock. Both are
+        # integers, to avoid rounding errors.
         self._since_ns = schedule.now_ns
         self._local_ns = schedule.now_ns
         self._drift_ppm = drift_ppm
@@ -61,7 +62,8 @@ class NodeClock:
         self._frozen_ms = self.wall_ms()
 
     def thaw(self) -> None:
-        """Continue the wall clock with its earlier error."""
+        """End ``freeze``. The wall clock jumps to the time that it would show had it never
+        stopped."""
         self._frozen_ms = None
 
     def drift(self, ppm: int) -> None:
@@ -71,7 +73,8 @@ class NodeClock:
         self._drift_ppm = ppm
 
     def slept(self, duration_ns: int) -> None:
-        """The machine wakes from a suspension, which only the wall clock has counted."""
+        """The machine wakes after it was suspended for this long. The wall clock includes that
+        time, and the monotonic clock does not."""
         slept_ms = duration_ns * (PARTS + self._drift_ppm) // PARTS // MILLISECOND
         self._local_ns -= slept_ms * MILLISECOND
         self._slept_ms += slept_ms

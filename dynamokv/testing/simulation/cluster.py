@@ -14,7 +14,8 @@ Rules:
   it acts at once.
 - If a process dies while it writes a batch, the batch may be on the disk completely, partly or not
   at all. The batch was never acknowledged.
-- Every frame is encoded and decoded. An exception of a core is raised to the caller.
+- Every message is encoded and decoded, as on a real network. If the protocol code of a process
+  raises an exception, it reaches the test that is letting time pass.
 """
 
 from __future__ import annotations
@@ -49,10 +50,10 @@ from dynamokv.wire.messages import Message
 Watcher = Callable[[Process, Event | None, list[Effect]], None]
 
 HEARTBEAT_NS: Final = 1 * SECOND
-"""Time in which its peers notice a frozen process."""
+"""The time after which the peers of a frozen process notice that it is silent."""
 
 PARTITIONS: Final = 8
-"""The default number of partitions: enough for partitions with different owners."""
+"""The default number of partitions: few, but enough that partitions have different owners."""
 
 CLIENT_HEDGE_SECONDS: Final = 5.0
 """The default of a simulated client's ``hedge_after``: its wait before it asks a second member."""
@@ -65,7 +66,7 @@ class Cluster:
     """Machines and processes by name, and the network between them.
 
     Args:
-        seed: of all random choices.
+        seed: the seed of all random choices.
         shuffled: the seed chooses the order of events that are due at the same moment. Otherwise
             they happen in the order of their creation, which is easier to read.
         memory: machines have ``MemoryDisk``s instead of simulated files.
@@ -73,10 +74,11 @@ class Cluster:
     Attributes:
         running: the running processes, by name.
         local: the network of local sockets, between workers and their members.
-        watchers: called with each step of a *core*, the protocol's state machine in a process. They
-            get its event and the effects that it returned, before these are carried out.
+        watchers: called with each step of a *core*, the protocol's state machine in a process. A
+            watcher gets the process, the step's event, and the effects that the core returned. It
+            is called before these effects are carried out.
         machines: all machines by name, also those without a process.
-        random: a random source for the users of the cluster, which does not use it itself.
+        random: a random source for tests. The cluster itself never uses it.
     """
 
     def __init__(self, seed: object = 0, *, memory: bool = False, shuffled: bool = True) -> None:
@@ -135,8 +137,8 @@ class Cluster:
         # ``known`` is what the store remembers of the member, such as its identity and its
         # topology.
         engine, known = machine.open()
-        # The read table holds the values that a member's workers may read locally. They may still
-        # use that of the previous process, so it is closed, and replaced.
+        # The read table holds the values that a member's workers may read locally. The workers may
+        # still be using the previous process's table, so close that table, and create a new one.
         machine.table.close()
         machine.table = DictTable(machine.clock)
         process = Process(self, machine, next(self._numbers), engine)
@@ -169,7 +171,7 @@ class Cluster:
         return self.start(self.machine(name), **settings)
 
     def ring(self, count: int, **settings: Any) -> list[Process]:
-        """Members n1, n2, ... that found a ring together. All of them are ready and linked."""
+        """Members n1, n2, ... that create a ring together. All of them are ready and linked."""
         names = [f"n{number + 1}" for number in range(count)]
         common = {"seeds": tuple(f"{name}:1" for name in names), "expect_members": count}
         members = [self.member(name, **{**common, **settings}) for name in names]
@@ -191,8 +193,8 @@ class Cluster:
         return process
 
     def stop(self, process: Process) -> Machine:
-        """Stop a process cleanly and at once. Its clean-shutdown mark is on the disk, and its last
-        frames are in flight. Returns its machine, as ``kill`` and ``power_cut`` do."""
+        """Stop a process cleanly and at once. Afterwards its disk records a clean shutdown, and its
+        last messages are still in flight. Returns its machine, as ``kill`` and ``power_cut`` do."""
         if process.paused:
             self.resume(process)
         process.do(process.shut_down)
@@ -209,8 +211,9 @@ class Cluster:
         return self._lose(process, loss or PowerCut(contents=0.0, names=0.0))
 
     def pause(self, process: Process, *, frozen: bool = True) -> None:
-        """Suspend a process until ``resume``. ``frozen``: as by SIGSTOP, so that its heartbeats
-        stop and its peers notice. Otherwise its GIL is held, and the heartbeats continue."""
+        """Suspend a process until ``resume``. With ``frozen``, it stops as by SIGSTOP, so its
+        heartbeats stop and its peers notice. Without ``frozen``, it acts as if another thread held
+        the GIL: it handles nothing, but its heartbeats continue."""
         pauses = process.pause()
 
         def notice() -> None:
@@ -245,7 +248,7 @@ class Cluster:
         self, done: Callable[[], bool], seconds: float = RING_SECONDS, *, every: float = 0.0
     ) -> None:
         """Let virtual time pass until ``done``, which is checked after each event. If the check is
-        slow, ``every`` is the minimum time in seconds between two of them.
+        slow, ``every`` is the minimum time in seconds between two checks.
 
         Raises:
             TimeoutError: ``done`` is still false after ``seconds``.
@@ -304,8 +307,8 @@ class Cluster:
         machine = process.machine
         committer = process.committer
         if committer is not None:
-            # The write in progress makes a random first part of its disk calls. Then the disk
-            # suffers the loss.
+            # The write in progress gets to a randomly chosen disk call before the process dies.
+            # Then ``loss`` decides which unsynced data survives.
             machine.interrupt(committer.abandon())
             machine.lose(loss)
         return machine
@@ -314,7 +317,8 @@ class Cluster:
         assert process.alive, f"{process.name} has ended already"
         process.end()
         del self.running[process.name]
-        # A frozen process had silenced its address, which its successor needs.
+        # If the process was frozen, its address is marked as silent. Clear that mark, so that the
+        # next process at this address can be reached.
         self._silence(process, silent=False)
         for endpoint in filter(None, (process.endpoint, process.local_endpoint)):
             endpoint.network.remove(endpoint)

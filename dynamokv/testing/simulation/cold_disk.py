@@ -22,7 +22,8 @@ class ColdDisk(NamedTuple):
 
     Attributes:
         is_cold: asked for each row that the event loop reads, and for the end of each range.
-        latency: the time before a fetch reads, and again until the event loop has its result.
+        latency: the delay before a thread reads a cold row. A second such delay passes before the
+            event loop has the result.
         polls: a cold read raises ``PageMiss``, as on a fast disk. The event loop then tries again
             itself, before it leaves the read to a thread.
     """
@@ -58,5 +59,6 @@ class ColdDisk(NamedTuple):
 
 
 def refuse_to_wait() -> None:
-    """Fail the simulation, if a step of the core is about to wait for the disk."""
+    """Fail the simulation. Called when protocol code on the event loop is about to wait for the
+    disk."""
     raise AssertionError("this read could block the event loop: its step has not fetched the row")

@@ -1,8 +1,8 @@
 """The write path of a simulated member: the production ``CommitQueue``, in virtual time.
 
-That queue gathers a member's writes into batches, and starts one *job* at a time: a pair of the
-work on the store, and a callback for its result. In production, a thread runs the job. Here it runs
-at the end of a simulated latency.
+That queue gathers a member's writes into batches, and starts one *job* at a time. A job is two
+functions: one does the work on the store, and the other is called with the result. In production, a
+thread runs the job. Here it runs at the end of a simulated latency.
 
 Until then, nothing of a batch is in the store. If the process crashes within that time, ``machine``
 decides which part of the batch reaches the disk.
@@ -34,8 +34,9 @@ class SimulatedCommitter(CommitQueue):
         held: a test sets this to hold all writes back, until it calls ``let_go``.
     """
 
-    # Acknowledgements go out before the queue's listener, the Merkle trees, learns of a batch. In
-    # return, this class has to call ``_tell_listener`` after each job.
+    # The queue reports each written batch to a listener, which updates the Merkle trees. With this
+    # flag, the queue may send the acknowledgements first, and leave that report for later. So this
+    # class has to call ``_tell_listener`` after each job.
     answers_first = True
 
     def __init__(
@@ -66,7 +67,7 @@ class SimulatedCommitter(CommitQueue):
             self._tell_listener()
 
     def sync_every(self, seconds: float) -> None:
-        """Fsync the writes that were made without one, periodically."""
+        """Periodically sync the writes that were made without a sync."""
 
         def sync() -> None:
             self.flush_soon()

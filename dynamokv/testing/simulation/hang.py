@@ -6,7 +6,8 @@ from dynamokv.testing.simulation.schedule import Action
 
 
 class Hang:
-    """Holds back the ends of a disk's jobs, from ``begin`` to ``end``. Hangs may overlap."""
+    """Keeps a disk's jobs from finishing between the calls ``begin`` and ``end``. Hangs may
+    overlap."""
 
     def __init__(self) -> None:
         self._depth = 0
@@ -30,7 +31,7 @@ class Hang:
             self.finish(action)
 
     def finish(self, action: Action) -> None:
-        """Run the end of a job, as soon as the disk does not hang."""
+        """Run ``action``, which completes a job, as soon as the disk does not hang."""
         if self._depth:
             self._waiting.append(action)
         else:

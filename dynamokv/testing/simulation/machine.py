@@ -38,8 +38,8 @@ COMMIT_NS: Final = 200_000
 """Default duration of an fsync."""
 
 INTERRUPTED_CALLS: Final = 3
-"""A batch is an append and a sync. So a crash happens at the first call, at the second, or after
-both."""
+"""The number of points at which a crash can interrupt the write of a batch. That write is an append
+and a sync, so the crash happens at the append, at the sync, or after both."""
 
 FSYNC_INTERVAL_SECONDS: Final = 1.0
 """Default time between two fsyncs at ``Durability.INTERVAL``."""
@@ -50,24 +50,26 @@ class Machine:
 
     Attributes:
         address: the address of its next process.
-        disk: a ``SimulatedDisk`` or a ``MemoryDisk``. Set its attributes to make it fail. After a
-            process that did not stop cleanly, it is a new object.
+        disk: a ``SimulatedDisk`` or a ``MemoryDisk``. Set its attributes to make it fail. A crash
+            or a kill of the process replaces this attribute by a new object.
         commit_latency: the time that the write of one batch takes.
         cold_disk: if set, the reads of its next member may miss the page cache.
-        write_hang, read_hang: make the disk hang, for writes and for reads that miss that cache.
+        write_hang, read_hang: make the disk hang, for writes and for reads that miss the page
+            cache.
         loop_lag: by how much the rounds of its event loop are late; None if they are punctual.
         settings: the last settings of its processes (``process_state.Settings``).
         bytes_max: the bound on the store of its next member.
-        new_engine: opens a store on files. With ``bytes_max``, it has to give it that bound.
+        new_engine: the function that opens a store on a ``SimulatedDisk``. A test that sets
+            ``bytes_max`` for such a disk must supply a function that gives the store that bound.
         other_bytes: if set, the store shares a volume of twice ``bytes_max`` with other programs,
-            which take this much of it.
+            which take this many bytes of the volume.
         describe: returns the status document that its process sends to clients; by default its
             name.
         fsync_interval_seconds: time between two fsyncs at ``Durability.INTERVAL``.
         loss: what its disk loses when the process ends at a disk call (``SimulatedDisk.crash_at``).
         random: source of identities and salts.
-        table: the values that its last member has shared with its workers for local reads. They go
-            on reading this table after that member's end.
+        table: the values that its last member has shared with its workers for local reads. The
+            workers go on reading this table after that member has ended.
     """
 
     cold_disk: ColdDisk | None = None
@@ -107,7 +109,8 @@ class Machine:
         self.new_engine: Callable[..., LSMEngine] = LSMEngine
 
     def open(self) -> tuple[StorageEngine, boot.Remembered]:
-        """Open the store. Returns it with what it knows of the node.
+        """Open the store. Returns the store, and what it remembers of the member, such as its
+        identity.
 
         Raises:
             StorageError: it cannot be opened, its identity is lost, or the process crashed at a
@@ -146,7 +149,8 @@ class Machine:
         )
 
     def lose(self, loss: Loss) -> None:
-        """The process has crashed: apply the loss to the disk. Its faults remain."""
+        """The process has crashed: apply the loss to the disk. Faults that a test has set on the
+        disk remain."""
         old = self.disk
         self.loss = Kill()
         if isinstance(old, MemoryDisk):
@@ -158,7 +162,8 @@ class Machine:
         self.disk.on_call = old.on_call
 
     def interrupt(self, write: Callable[[], str]) -> None:
-        """The process has crashed during this write: do a random first part of its disk calls."""
+        """The process has crashed during this write: run the write up to a randomly chosen disk
+        call."""
         if isinstance(self.disk, MemoryDisk) or self.disk.crashed:
             return
         self.disk.crash_at = self.disk.calls + 1 + int(INTERRUPTED_CALLS * self._when.random())
@@ -172,8 +177,8 @@ class Machine:
         return self.disk.survivor(Kill())
 
     def restore(self, copy: SimulatedDisk | MemoryDisk) -> None:
-        """Set the disk to the state of a copy, which can be used again. The size of the disk
-        stays."""
+        """Set the disk's contents to those of a copy. The copy can be used again, and the disk
+        keeps its capacity."""
         old = self.disk
         self.disk = copy.survivor(Kill())
         if isinstance(old, SimulatedDisk) and isinstance(self.disk, SimulatedDisk):

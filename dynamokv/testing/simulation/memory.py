@@ -45,8 +45,9 @@ class MemoryDisk(MemoryEngine):
             self.flush()
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Rows with start <= key < end in key order. Reads the whole table, because simulations
-        also change ``rows`` themselves. Walks fall back on it too."""
+        """Rows with start <= key < end in key order. This looks at every row, because simulations
+        also change ``rows`` directly, which bypasses the engine's sorted keys. Walks use this
+        method too."""
         return iter(sorted([(key, row) for key, row in self.rows.items() if start <= key < end]))
 
     def flush(self) -> None:

@@ -3,12 +3,13 @@ demand.
 
 Rules:
 
-- A process keeps a *link* to each address that it connects to, which reconnects forever. The other
-  end knows that connection by a *route*, as a ROUTER socket of ZeroMQ does. A *frame*, which is one
-  encoded message, leaves on the sender's own link to the peer, or else on the route by which the
-  peer's frames arrive. Without either, ``send`` returns False.
-- Frames in one direction of a connection arrive in order, or not at all. Only faults make a frame
-  late or repeat it, out of order. Such frames stand for those in the queue of a broken connection.
+- A process keeps a *link* to each address that it connects to. A broken link tries to reconnect
+  forever. The other end knows that connection by a *route*, as a ROUTER socket of ZeroMQ does. A
+  *frame*, which is one encoded message, leaves on the sender's own link to the peer, or else on the
+  route by which the peer's frames arrive. Without either, ``send`` returns False.
+- Frames in one direction of a connection arrive in order, or not at all. Only an injected fault
+  delays a frame beyond later ones, or repeats it. This imitates real frames that had waited in the
+  queue of a broken connection.
 - If a connection breaks, its frames in flight are lost. So are frames that are sent into it before
   the break is noticed.
 - An address may have a ``Place``. Its *site* is its region, or else its zone. Between two sites, a
@@ -40,10 +41,12 @@ TO_OWNER: Final = 1
 """The two directions of a link. They are indexes into its ``under_way`` and ``arrives_ns``."""
 
 CONNECT_ROUND_TRIPS: Final = 3
-"""The handshake of TCP, and the greeting and the handshake of ZeroMQ."""
+"""The round trips that a new connection takes: the handshake of TCP, the greeting of ZeroMQ, and
+the handshake of ZeroMQ."""
 
 ONE_WAY_NOTICE_NS: Final = 1 * SECOND
-"""A connection to a place that is cut off in one direction lasts until its heartbeats time out."""
+"""The time after which a connection breaks if it is cut in one direction only. Such a connection
+lasts until its heartbeats time out."""
 
 
 class Place(NamedTuple):
@@ -54,7 +57,7 @@ class Place(NamedTuple):
 
     @property
     def site(self) -> str:
-        """The name that decides distances: the region, or without one the zone."""
+        """The name that decides distances: the region, or the zone if there is no region."""
         return self.region or self.zone
 
 
@@ -144,8 +147,8 @@ class Network:
     """All connections, and the frames in flight.
 
     Attributes:
-        latency: of a frame. ``latencies`` has those of single directions, by source and target
-            address.
+        latency: the delay of a frame. ``latencies`` overrides it for single pairs of a source and a
+            target address.
         bytes_per_second: bandwidth of each direction of a connection; 0 for no limit.
         drop, duplicate: probability of each fault for a frame.
         reorder: probability that a frame overtakes earlier ones.
@@ -157,8 +160,10 @@ class Network:
         silent: addresses of frozen processes. Their kernel receives frames, but they send no
             heartbeats, so all of their links break.
         sent, lost, refused: numbers of frames.
-        places: by address. An address without a place is near to all others.
-        round_trips_ns: between two sites, in both orders. ``round_trip_ns`` is that of other pairs.
+        places: the region and zone of each address. An address without a place is near to all
+            others.
+        round_trips_ns: the round-trip time for each pair of sites, under both orders of the pair.
+            Pairs without an entry use ``round_trip_ns``.
         isolated: the zones and regions that are cut off, and whether only in one direction.
         bytes_between: bytes of the frames sent, by the sites of their source and their target.
         on_send: a hook for tests, which gets each frame that is sent, and its source.
@@ -219,13 +224,14 @@ class Network:
     # --- places -----------------------------------------------------------------------------------
 
     def place(self, address: str, *, region: str = "", zone: str = "") -> None:
-        """Put an address into a region and a zone, before its process starts. If they are cut off,
-        so is the address."""
+        """Put an address into a region and a zone, before its process starts. If that region or
+        zone is cut off, so is the address."""
         self.places[address] = Place(region, zone)
         self._cut_isolated()
 
     def set_round_trip(self, seconds: float, between: tuple[str, str] | None = None) -> None:
-        """Set the round trip between two sites, or between all that have none of their own."""
+        """Set the round trip between two sites, or without ``between`` the default for all
+        pairs."""
         if between is None:
             self.round_trip_ns = nanoseconds(seconds)
         else:
@@ -233,20 +239,22 @@ class Network:
             self.round_trips_ns[one, other] = self.round_trips_ns[other, one] = nanoseconds(seconds)
 
     def distance_ns(self, source: str, target: str) -> int:
-        """The round trip that their places add between two addresses."""
+        """The extra round-trip time between two addresses that results from their places."""
         sites = self._sites(source, target)
         if sites is None or sites[0] == sites[1]:
             return 0
         return self.round_trips_ns.get(sites, self.round_trip_ns)
 
     def cut_off(self, name: str, *, one_way: bool = False) -> None:
-        """Cut the network between a region or zone and all other places. ``one_way``: its frames
-        are lost, and those to it arrive until the connections break."""
+        """Cut the network between a region or zone and all other places. With ``one_way``, only
+        frames that leave the place are lost. Frames to the place arrive until the connections
+        break."""
         self.isolated[name] = one_way and self.isolated.get(name, True)
         self._cut_isolated()
 
     def reconnect(self, name: str) -> None:
-        """End ``cut_off``, and any other cut between this place and another that is not cut off."""
+        """End ``cut_off`` for this place, and all other cuts between it and the outside. Places
+        that are themselves cut off stay so."""
         self.isolated.pop(name, None)
         for inside, outside in self._across(name):
             self.cuts.pop((inside, outside), None)
@@ -260,7 +268,7 @@ class Network:
         return None if here is None or there is None else (here.site, there.site)
 
     def _across(self, name: str) -> list[tuple[str, str]]:
-        """Each address in a region or zone, with each one outside it."""
+        """All pairs of an address in this region or zone and an address outside it."""
         inside = [address for address, place in self.places.items() if name in place]
         return list(product(inside, [address for address in self.places if address not in inside]))
 
@@ -362,8 +370,8 @@ class Network:
 
         def arrive() -> None:
             link.under_way[way] -= 1
-            # Each connection has a new route, so an equal one shows that the link has not broken
-            # since. A late frame arrives even if it has.
+            # Each new connection gets a new route. So if the route is unchanged, the link has not
+            # broken since the frame was sent. A late frame arrives even if the link has broken.
             survives = late or link.route == route
             if not survives or pair in self.cuts or self._at.get(target.address) is not target:
                 self.lost += 1
@@ -421,7 +429,8 @@ class Network:
         self._tell(link, up=True)
 
     def accepts(self, link: SimulatedLink) -> bool:
-        """Whether TCP connects at the address of a link, as it also does to a frozen process."""
+        """Whether a TCP connection to the link's address would succeed. It succeeds even if the
+        process there is frozen, because its kernel still accepts connections."""
         here = link.owner.address
         there = link.address
         is_cut = (here, there) in self.cuts or (there, here) in self.cuts

@@ -9,12 +9,14 @@ request.
 Rules:
 
 - While a process is paused, its events and timers wait, in order.
-- Actions take no time, unless the process has a service time. Then events that arrive while it is
-  busy wait in order, behind its own timers and commits, as frames wait in a socket.
+- Actions take no time, unless the process has a service time. That time, ``service_ns``, keeps the
+  process busy after each action. Events that arrive meanwhile wait in order, as messages wait in a
+  socket. The process's own timers and commits go ahead of them.
 - Each event ends like a round of the real event loop: writes are started, frames are sent, the
   timer is set.
 - A real loop is late if its application computes. With ``Machine.loop_lag``, frames and timers wait
-  for the next round, which takes all of them. So timers fall due together, in one step of the core.
+  for the next round, which handles all of them together. So timers fall due together, in one step
+  of the core.
 - An exception of the core ends the simulation, because later events would show nothing more.
 - The application's calls are queued and batched by the production code (``runtime.calls``). Each
   moment of virtual time is one round, which ends after all calls of that moment.
@@ -63,7 +65,7 @@ from dynamokv.wire.messages import ManageRequest, Message, Poll, SnapshotRequest
 
 LINE: Final = b"direct line "
 """A *direct call* is a blocking call that bypasses the event loop, on a connection of its own. The
-names of those connections begin with this."""
+names of those connections begin with this prefix."""
 
 BACKGROUND_JOBS_SECONDS: Final = 1.0
 """Time between two runs of the background jobs of an LSM store."""
@@ -88,10 +90,11 @@ class Lines(EndpointListener, Protocol):
     """The connections of a process's direct calls, if a simulation gives it any."""
 
     def call(self, ticket: int, request: Message) -> bool:
-        """Send a request past the core. False if it has to go through the core."""
+        """Send a request as a direct call, which bypasses the core. Returns False if the request
+        has to go through the core."""
 
     def forget(self, ticket: int) -> bool:
-        """Interrupt a call. False if the core has it."""
+        """Interrupt a call. Returns False if the call went through the core instead."""
 
 
 class Process:
@@ -106,13 +109,13 @@ class Process:
         committer: writes a member's batches to its store; None for a client or a worker.
         bounded: the bound on a member's store, if it has one.
         direct: if a simulation sets it, single requests are first tried as direct calls.
-        local_endpoint: where a shared member serves its workers.
+        local_endpoint: where a member serves its *workers*, the other processes that share it.
         host: the machine of a worker's member.
         table: the *read table*, with the values that may be read locally under a lease. A worker
-            has the one that its member had when the worker last connected.
+            uses the table that its member had when the worker last connected.
         alive: False once the process has ended.
         paused: whether it is suspended.
-        pauses: counts its pauses, so that a timer can tell whether the same one still lasts.
+        pauses: counts its pauses, so that a timer can tell whether the same pause still lasts.
         service_ns: duration of each of its actions.
         waiting: actions that wait while it is busy or paused.
         ready: whether the core can serve.
@@ -122,7 +125,7 @@ class Process:
         refused: the reasons with which its ring refused it.
         reports: log lines for operators.
         core, state, endpoint, executor, calls: exist after ``live``.
-        member_state: the same ``state``, of a member only.
+        member_state: the same object as ``state``. Only a member has this attribute.
         watched: a wrapper of the core, which reports each step to the simulation.
     """
 
@@ -230,7 +233,8 @@ class Process:
         return self._tickets
 
     def read_table(self, request: Message) -> Message | None:
-        """The reply that a worker or a client finds in its table, past its own core."""
+        """Answer a read from the read table of a worker or a client, without asking its core.
+        Returns None if the table cannot answer."""
         if self.committer is not None or self.paused or type(request) not in READS:
             return None
         return reply_from(self.table, self.state, 0, request)
@@ -250,7 +254,7 @@ class Process:
 
     def do(self, action: Action) -> None:
         """Run an action in this process, and end its round. While the process is paused or busy,
-        the action waits. After its end, the action is dropped."""
+        the action waits. If the process has ended, the action is dropped."""
         if self.paused or self._busy:
             self.waiting.append(action)
             return
@@ -281,7 +285,7 @@ class Process:
             return
         self.snapshots.close()
         committer.let_go()  # writes all that is queued at once, even if a test has held it back
-        # The released effects may have queued further writes.
+        # Effects that were waiting for those writes have now run, and may have queued more writes.
         self.executor.flush()
         committer.finish()
         try:
@@ -334,8 +338,8 @@ class Process:
         self.later(nanoseconds(seconds), action)
 
     def _fetch(self, disk: ColdDisk, work: Action, then: Action) -> None:
-        """Stands in for a reading thread: run ``work`` after a delay of the disk, and its callback
-        ``then`` after another."""
+        """Stands in for a reading thread: run ``work`` after one delay of the disk, and the
+        callback ``then`` after a second delay."""
 
         def read() -> None:
             work()
@@ -353,18 +357,20 @@ class Process:
         stored.serve(self.member_state, topics, asked, self.executor.perform)
 
     def _on_full(self, bound: Bound | None) -> None:
-        """Tell the core that the store has reached this bound, or with None that it has room."""
+        """Tell the core that the store has reached ``bound``. None means that the store has
+        room."""
         refusal = None if bound is None else memory_full(self.address, bound)
         cast("ExtendedState", self.state).health.on_bound(refusal)
 
     def _release(self, released: list[After]) -> None:
         """A batch is written: carry out the effects that have waited for it."""
-        if isinstance(self.bounded, SimulatedBound):  # an engine measures itself
+        if isinstance(self.bounded, SimulatedBound):  # a real engine measures its size itself
             self.bounded.measure()
         self.executor.release(released)
 
     def _arrive(self, action: Action, run: Callable[[Action], None]) -> None:
-        """``run`` an action at once, unless the loop is late. Then it waits for the next round."""
+        """``run`` an action at once, unless the loop is late. In a late loop, the action waits for
+        the next round."""
         lag = self.machine.loop_lag
         if self._next_round:
             self._next_round.append(action)
@@ -491,7 +497,7 @@ class _ProcessListener:
 
 TICKETS: Final = 1 << 32
 """Calls that go through the production queue have tickets above this number. Requests that are
-passed directly to the core have those up to it."""
+passed directly to the core have tickets up to this number."""
 
 
 class SimulatedCalls(Calls):
