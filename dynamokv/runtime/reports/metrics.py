@@ -64,8 +64,9 @@ WATCHED = (
 a value."""
 
 LAG_SECONDS = 10
-"""A write counts in the replication lag for this long after it has arrived. Otherwise the late
-writes of one outage would show until a thousand more have been made."""
+"""A write counts in the replication lag for this long after it has arrived. The member remembers
+the last thousand writes, so without this limit, writes that one outage has delayed would show until
+a thousand more have been made."""
 
 
 def node_metrics(runtime: MemberRuntime, config: NodeConfig) -> dict[str, Any]:
@@ -92,8 +93,9 @@ def metrics_of(
     calls: CallQueue,
     counters: dict[str, int],
 ) -> dict[str, Any]:
-    """The metrics of a member whose figures are passed in. ``fraction``: the share of its volume
-    that is used; ``loop_lag``: the longest of the last minute, in seconds."""
+    """The metrics of a member whose figures are passed in. ``fraction`` is the share of its volume
+    that is used. ``loop_lag`` is the longest delay of its event loop in the last minute, in
+    seconds."""
     state = core.state
     return {
         "node_id": state.node_id.hex(),
@@ -129,8 +131,9 @@ def metrics_of(
 
 
 def _hit_rate(state: ExtendedState, storage: Mapping[str, Stat]) -> float:
-    """The share of reads that needed no file: those of the store, and the local reads of this
-    member's process and its workers. 0 if the engine reports no hits."""
+    """The share of reads that needed no file. The total includes the reads of the store, and those
+    that this process and its workers have answered from shared memory. 0 if the engine reports no
+    hits."""
     reads = storage.get("reads")
     disk_reads = storage.get("disk_reads")
     if not (isinstance(reads, int) and isinstance(disk_reads, int)):
@@ -144,8 +147,9 @@ def _hit_rate(state: ExtendedState, storage: Mapping[str, Stat]) -> float:
 
 
 def _replication_lag(core: MemberNode) -> float:
-    """Seconds by which a copy is behind, as far as this member knows: the age of recent writes when
-    they arrived here, or of the oldest write that another owner still lacks."""
+    """Seconds by which a copy is behind, as far as this member knows. That is the larger of two
+    ages: that of recent writes when they arrived here (99th percentile), and that of the oldest
+    write which another owner still lacks."""
     state = core.state
     now_ms = state.clock.wall_ms()
     # ``lags_ms`` has the wall time at which each recent write arrived here, and its age then.
@@ -193,8 +197,9 @@ def _bytes(storage: Mapping[str, Stat]) -> int:
 def _fraction(
     config: NodeConfig, engine: StorageEngine, storage: Mapping[str, Stat]
 ) -> float | None:
-    """The share that the store uses of what it could use: of its bound, or of its volume. None
-    without either."""
+    """How full the store is, from 0 to 1. If the store has a size limit, this is the used share of
+    that limit. Otherwise the store's size is compared with that size plus the free space of its
+    volume. None if the store has neither a limit nor a volume."""
     if isinstance(engine, Bounded):
         return engine.used_share
     if config.data_dir is None:
@@ -209,11 +214,11 @@ def _fraction(
 
 
 def document(runtime: MemberRuntime, config: NodeConfig) -> bytes:
-    """The whole answer. ``Executor`` sends it in a ``StatusReply``."""
+    """The encoded status and metrics, which ``Executor`` sends in a ``StatusReply``."""
     return document_of(*status_and_levels(runtime, config), node_metrics(runtime, config))
 
 
 def document_of(status: Status, levels: list[int], metrics: dict[str, Any]) -> bytes:
-    """Encode the answer; its asker decodes it. ``levels``: the consistency levels at which the
+    """Encode the content of a ``StatusReply``. ``levels`` are the consistency levels at which the
     member can serve."""
     return codec.encode({"status": status, "healthy_at": levels, "metrics": metrics})

@@ -22,7 +22,7 @@ class RunningProcess(Protocol):
 
     @property
     def latencies(self) -> Latencies:
-        """Of its reads and writes."""
+        """The latencies of the process's reads and writes."""
 
 
 def ring(process: RunningProcess) -> dict[str, Any]:

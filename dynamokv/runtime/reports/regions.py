@@ -39,8 +39,9 @@ def _lag(core: MemberNode, region: RegionHealth) -> float:
     # A ``WAITING`` region has too few members to own anything, so it misses no writes.
     if not region.is_cut_off or region.stage is Stage.WAITING:
         return lag
-    # Writes from before the cut was noticed have left no hint, and a restart forgets them. So the
-    # lag is at least the time since the region's last member went missing.
+    # Writes from before this member noticed that the region is cut off have left no hint (a copy
+    # kept for an unreachable owner), and a restart forgets them. So the lag is taken to be at least
+    # the time since the region's last member went missing.
     now = core.state.clock.monotonic()
     missing_since = core.life.reach.missing_since
     return max(lag, now - max(missing_since.get(member, now) for member in region.members))

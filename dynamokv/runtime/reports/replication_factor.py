@@ -2,8 +2,9 @@
 readers.
 
 ``n`` is a target. Keys have fewer copies while it exceeds the members or is being raised, and more
-while it is being lowered. Only copies below ``safe_n`` (``n``, up to three) are *missing*. Those
-beyond are *extra*, and a ring without them is healthy.
+while it is being lowered. ``safe_n`` is ``n``, but at most 3. A key that has fewer copies than
+``safe_n`` is *missing* copies. Copies beyond ``safe_n`` are *extra*, and a ring that lacks only
+extra copies is healthy.
 """
 
 from __future__ import annotations
@@ -23,14 +24,14 @@ def replicas_max(record: RingRecord) -> int:
 
 
 def adds_extra_copies(record: RingRecord) -> bool:
-    """Whether the ring lacks only extra copies, and each of its moves adds extra copies. Any one
-    owner may stop meanwhile."""
+    """Whether the ring lacks only extra copies, and all moves of partitions that are under way add
+    such copies. Any single owner may be stopped during these moves."""
     pairs = zip(record.owners, record.moves, strict=True)
     moves = {(owners, move.next_owners) for owners, move in pairs if move is not None}
     return (
         record.safe_n <= record.replicas < record.n  # ``replicas``: the fewest that a key has
         and all(member.state is MemberState.UP for member in record.members)
-        # Each move adds owners to a partition that has ``safe_n`` for each of its regions.
+        # Each move adds owners to a partition that already has ``safe_n`` owners per region.
         and all(
             len(following) > len(owners) >= record.safe_n * len(record.by_region(following))
             for owners, following in moves
@@ -39,13 +40,13 @@ def adds_extra_copies(record: RingRecord) -> bool:
 
 
 def safe_n(status: Status) -> int:
-    """The copies below which some are missing."""
+    """The number of copies that a key needs for the ring to be healthy."""
     return min(status["n"], limits.SAFE_COPIES)
 
 
 def copies_wanted(status: Status) -> int:
-    """How many owners a write should reach: in each region that serves, all that it has, and at
-    least ``safe_n``."""
+    """How many owners a write should reach in all. Each serving region counts with the fewest
+    copies that a key has now, or with ``safe_n`` if that is more."""
     serving = sum(region["stage"] == "serving" for region in status["regions"].values())
     return max(safe_n(status), status["replicas"]) * max(1, serving)
 

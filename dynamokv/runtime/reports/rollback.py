@@ -1,8 +1,9 @@
 """Whether the ring can go back to the previous release, for the status of a member.
 
-The way back is *open* until the upgrade is finished, which raises the ring's level. It is *kept
-open* if a member still runs that release, or has the setting ``rollback_to``: the upgrade then
-cannot be finished.
+The way back is *open* until the upgrade is finished. Finishing it raises the ring's feature level,
+which enables formats that the previous release cannot read. The way is *kept open* while a member
+still runs the previous release, or has the setting ``rollback_to``. The upgrade then cannot be
+finished.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def rollback(state: ProcessState) -> StatusOfRollback:
 
 
 def rollback_text(way: StatusOfRollback) -> str:
-    """The same in words."""
+    """The result of ``rollback`` as a line of text for an operator."""
     if not way["open"]:
         return f"rollback to {way['to']}: not possible, because the ring has {way['closed_by']}"
     return f"rollback to {way['to']}: possible" + (", and kept so" if way["kept_open"] else "")

@@ -73,5 +73,5 @@ def health(status: Status) -> str:
 
 
 def region_notices(status: Status) -> list[str]:
-    """What needs an operator, for each region."""
+    """The notices of those regions that need an operator's attention."""
     return [region["notice"] for region in status["regions"].values() if region["notice"]]

@@ -1,9 +1,10 @@
 """Decides whether the application ends with this process, or goes on in other processes.
 
 A member whose application ends should *hand over*: give its data to the other members first. But a
-pre-fork server, such as gunicorn, also ends single workers and replaces them, and no server tells a
-worker which of the two is happening. ``Program`` is the answer for a plain process, and
-``PreForkServer`` looks for signs of a replacement.
+pre-fork server, such as gunicorn, also ends single workers and replaces them. No server tells a
+worker whether it is being replaced or the whole server shuts down. The class ``Program`` describes
+a plain process, with which its application always ends. ``PreForkServer`` looks for signs that a
+worker is being replaced.
 
 The application is taken to end unless something shows that it goes on: a needless hand-over costs a
 copy, but a missing one may cost the data.
@@ -24,13 +25,14 @@ SETTLE_SECONDS: Final = 2.0
 """At a shutdown, the processes of a server act on their signals within this time of each other."""
 
 LOAD_SECONDS: Final = 30.0
-"""A new worker has loaded its application after this time."""
+"""A new worker is assumed to have loaded its application within this time."""
 
 POLL_SECONDS: Final = 0.05
 
 
 class Role(IntEnum):
-    """What a process is there for. The highest one of a host runs the shared member."""
+    """What a process is there for. Of the processes that share a member, one with the highest role
+    runs it."""
 
     COMMAND = 0
     UNKNOWN = 1
@@ -43,7 +45,8 @@ class Program:
     Attributes:
         name: as ``status()`` shows it.
         master: the process of which this one is a worker, if any. Set by ``observe``.
-        stops_to_reload: ``is_stopping`` is also true at a reload.
+        stops_to_reload: whether the server also ends all its workers for a reload, so that
+            ``is_stopping`` is true although the application goes on.
     """
 
     stops_to_reload = False
@@ -54,7 +57,8 @@ class Program:
         self.master: int | None = None
 
     def observe(self) -> None:
-        """The member is being opened: note what can no longer be seen at the exit."""
+        """Note facts that can no longer be seen at the exit, such as the id of the master process.
+        Called when the member is opened."""
 
     def application(self) -> str:
         """An id that a master shares with its workers."""
@@ -75,13 +79,15 @@ class Program:
 
     def may_go_on(self) -> bool:
         """Whether the end of the application is only a guess."""
-        # Only a worker has to guess, unless its server is known to stop, and not just to reload.
+        # Only a worker has to guess. It is sure of the end only if its server is known to stop, and
+        # is not one that also stops for a reload.
         return self.master is not None and (self.stops_to_reload or not self.is_stopping())
 
 
 class DrainedServer(Program):
-    """``server="manual"``: only the command ``drain`` says that it stops. Its ``master`` is the
-    master of the detected program, or else the process that has forked this one."""
+    """The program under ``server="manual"``. It counts as stopping only when an operator runs the
+    command ``drain``. Its ``master`` is the master of the detected program, or else the process
+    that has forked this one."""
 
     def __init__(self, detected: Program) -> None:
         super().__init__("manual")
@@ -113,7 +119,8 @@ class PreForkServer(Program):
         return spawned_by() == self.name or processes.forked_from() is not None
 
     def _has_successor(self) -> bool:
-        """Whether a new worker may still be loading. An older one may just be slow to exit."""
+        """Whether the master has a worker that was started after this one opened the member, and
+        may still be loading. Older workers do not count, because they may just be slow to exit."""
         if self.master is None:
             return False
         since = max(self._observed_at, processes.now() - LOAD_SECONDS)
@@ -139,8 +146,8 @@ def spawned_process() -> Any:
 
 
 def spawned_by() -> str:
-    """The package that has started this process through ``multiprocessing``, if any. Celery does
-    that with billiard, its own copy of it."""
+    """The package that has started this process through ``multiprocessing``, if any. Celery uses
+    billiard, its own fork of ``multiprocessing``, and is reported as "celery"."""
     target = getattr(spawned_process(), "_target", None)
     package = (getattr(target, "__module__", None) or "").partition(".")[0]
     return "celery" if package == "billiard" and "celery.worker" in sys.modules else package

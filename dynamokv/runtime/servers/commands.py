@@ -8,7 +8,8 @@ Rules:
     - The command is the one that the program has chosen. Before the program has parsed its
       arguments, the command is the first word that is neither an option nor an option's value:
       ``celery -A worker beat`` starts no worker.
-    - A script of any name is Flask's or Celery's command line while click runs their commands.
+    - While click runs a command of Flask or Celery, the process counts as that program, whatever
+      the name of its script.
 """
 
 from __future__ import annotations
@@ -37,8 +38,8 @@ _TAKE_A_VALUE: Final = frozenset(
 """The options that Flask, Quart and Celery accept before the command."""
 
 _running: Final[list[tuple[str, Any]]] = []
-"""A program and its open click context; at most one pair. Click gives the context only to the
-thread that runs the command, so it is kept here for the others."""
+"""The running program's name and its open click context; at most one such pair. Click gives the
+context only to the thread that runs the command, so it is kept here for other threads."""
 
 
 def started_as() -> PurePath:
@@ -74,8 +75,8 @@ def _first_argument() -> str | None:
     for word in words:
         if not word.startswith("-"):
             return word
-        # Of short options in one word, such as -qA, the last one may take the next word. Celery's
-        # -q and -C take no value, so they are stripped.
+        # If one word has several short options, such as -qA, the last option may take the next word
+        # as its value. Celery's -q and -C take no value, so they are stripped.
         if word in _TAKE_A_VALUE or f"-{word[1:].lstrip('qC')}" in _TAKE_A_VALUE:
             next(words, None)
     return None

@@ -17,7 +17,8 @@ def command() -> str | None:
 
 
 def is_reloader() -> bool:
-    """Whether this is the first process of ``runserver``, which only restarts the second one."""
+    """Whether this is the parent process of ``runserver``, which serves nothing, and only restarts
+    its child when the code changes."""
     serves = os.environ.get("RUN_MAIN") == "true" or "--noreload" in sys.argv
     return command() == "runserver" and not serves
 

@@ -10,7 +10,7 @@ from dynamokv.runtime.servers.base import PreForkServer, spawned_process
 
 
 class Hypercorn(PreForkServer):
-    """A reload sets the same event, and so counts as a shutdown."""
+    """hypercorn sets its shutdown event at a reload too, so a reload counts as a shutdown."""
 
     stops_to_reload = True
 

@@ -1,5 +1,5 @@
 """Reads what Linux's ``/proc`` shows of other processes, such as a server's master and workers. On
-a system without ``/proc``, all of them look as if they had ended."""
+a system without ``/proc``, all processes look as if they had ended."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dynamokv.util.interrupts import ignoring
 PROCESSES: Final = Path("/proc")
 
 _PARENT, _START = 1, 19
-"""Fields of ``stat``, counted from the one after the name."""
+"""Indexes of fields in ``/proc/PID/stat``. Index 0 is the field after the process's name."""
 
 
 def now() -> float:
@@ -29,8 +29,8 @@ def started_at(process: int) -> float:
 
 
 def identity(process: int | str) -> str:
-    """A process's id and start time. The time tells it from a later process with the same id, as in
-    a container that has restarted."""
+    """A process's id and start time. The start time distinguishes the process from a later one with
+    the same id, as in a container that has restarted."""
     process_id, _, _ = _read(f"{process}/stat").partition(" ")
     return f"{process_id}-{_field(process, _START)}"
 
@@ -49,7 +49,8 @@ def forked_from() -> int | None:
 
 
 def children_like_this(parent: int) -> Iterator[int]:
-    """The living children with the command line of this process, but for its numbers."""
+    """The living children of ``parent`` that have the same command line as this process. Numbers in
+    the command lines are ignored."""
 
     def kind(process: str) -> str:
         return re.sub(r"\d+", "", _read(f"{process}/cmdline"))
@@ -79,7 +80,8 @@ def listeners(port: int) -> dict[int, str]:
 
 
 def handles(process: int | str, *numbers: int) -> bool:
-    """Whether the main thread blocks one of these signals, as it does while their handler runs."""
+    """Whether the main thread of ``process`` blocks one of these signals. A signal is blocked while
+    its handler runs, so this shows that the process is handling it."""
     blocked = re.search(r"SigBlk:\s*(\w+)", _read(f"{process}/status"))
     # The mask is in hex, and its lowest bit stands for signal 1.
     mask = int(blocked[1], 16) if blocked else 0

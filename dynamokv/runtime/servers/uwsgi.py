@@ -11,12 +11,14 @@ Rules:
     - uWSGI has no hook before its forks. But it calls the application from C, so the loading has
       ended when the outermost frame returns. A trace function sees that. Under pyuwsgi, a Python
       script calls uWSGI, so that frame never returns, and calls during the preloading are refused.
-    - A member without files would lose its data when it is closed, so it too refuses calls during
-      the preloading.
+    - A member without files would lose its data when it is closed before the forks. So calls to
+      such a member are refused during the preloading.
     - uWSGI has room for one ``post_fork_hook``, which ``uwsgidecorators`` and applications
-      overwrite. So ours is set again after the loading, and calls the one that it has replaced.
-    - uWSGI does not tell a worker why it ends. But its signal handlers do their work before they
-      return, and a signal is blocked while its handler runs. ``_seems_to_stop`` reads that.
+      overwrite. So this module sets its hook again after the loading, and that hook calls the one
+      that it has replaced.
+    - uWSGI does not tell a worker why it ends. But uWSGI does the work of a shutdown inside its
+      signal handlers, and a signal is blocked while its handler runs. So ``_seems_to_stop`` looks
+      at which signals are blocked.
 """
 
 from __future__ import annotations
@@ -48,21 +50,24 @@ _in_workers: Final = ExitStack()
 
 
 def embedding() -> Any:
-    """The module that uWSGI makes before it loads an application, if it runs this process. Python
-    has started by then, and its ``sitecustomize`` may have imported dynamokv."""
+    """The module ``uwsgi`` if uWSGI runs this process, or else None. uWSGI creates that module just
+    before it loads an application. Python has started earlier, so a ``sitecustomize`` may import
+    dynamokv while the module does not exist yet."""
     module = sys.modules.get("uwsgi")
     return module if hasattr(module, "has_threads") else None
 
 
 class Uwsgi(Program):
-    """A signal to one worker looks like a shutdown, so only the last worker acts on it."""
+    """A stop signal to a single worker looks like a shutdown of uWSGI. So no worker acts on a
+    seeming shutdown, unless it is the last one that uses the member."""
 
     def observe(self) -> None:
         """Note the id of the master process, if there is one. Called when the member is opened."""
         self.master = (server.masterpid() or None) if (server := embedding()) else None
 
     def shared_process_id(self) -> int | None:
-        """Without a master, the first worker has forked the others."""
+        """The master's process id. Without a master, that of the first worker, which has forked the
+        others."""
         if self.master or not (server := embedding()) or not (worker := server.worker_id()):
             return super().shared_process_id()
         return os.getpid() if worker == 1 else os.getppid()
