@@ -3,8 +3,9 @@ serves them on its event loop. In a *direct call*, a thread of a worker sends it
 and waits for the reply, without the worker's event loop.
 
 Rules:
-    - A worker uses a connection only after the member's *greeting*, the first message on it. So no
-      request waits in a connection that the member has no descriptor for.
+    - A worker uses a connection only after the member's *greeting*, the first message on it. So if
+      the member is out of file descriptors and cannot accept a connection, no request is stuck in
+      that connection.
     - A write is dropped if its connection has ended before the write is read. Its caller has given
       up, and may have sent a later write of the same key by another connection.
 """
@@ -34,7 +35,8 @@ from dynamokv.wire.schema import is_write
 log = get_logger("dynamokv.runtime")
 
 PAUSE_SECONDS: Final = 1.0
-"""Pause after a connection could not be accepted. It keeps waiting, and the loop would spin."""
+"""Pause after a connection could not be accepted. The connection stays in the listener's queue, so
+without a pause the event loop would retry it all the time."""
 
 
 class DirectServer:
@@ -42,8 +44,9 @@ class DirectServer:
 
     Args:
         greeting: the first message on each connection.
-        serve: runs a request, and passes its reply to a function.
-        copies: the table whose files are attached to the greeting (``table_link``).
+        serve: runs a request, and passes the reply to the function that is its second argument.
+        copies: the table in shared memory from which workers read values without a call. Its file
+            descriptors are attached to the greeting (see ``table_link``).
 
     Raises:
         StorageError: the socket cannot be created.
@@ -134,8 +137,8 @@ class DirectServer:
                 raise ValueError(f"a {type(request).__name__} is not a direct call")
             is_read = type(request) is m.AtomicRequest and request.action == READ
             has_more = not is_read and stream.has_input()  # a system call, which reads are spared
-            # A worker sends nothing more before its reply, so further input should be the end of
-            # the connection. ``receive`` then raises ``OSError``, which drops the write.
+            # A worker sends nothing more until it has the reply, so further input should be the end
+            # of the connection. ``receive`` then raises ``OSError``, which drops the write.
             if has_more and is_write(request) and stream.receive() is not None:
                 raise ValueError("a second request came before the reply to the first")
         except OSError:
@@ -169,7 +172,8 @@ class DirectServer:
 
 
 def listen_privately(path: Path) -> socket.socket:
-    """A socket that only this user may open. It refuses connections until that is so."""
+    """A listening socket that only this user may open. It starts to listen only after its
+    permissions are set, so no other user can connect before."""
     listener = socket.socket(socket.AF_UNIX)
     try:
         path.unlink(missing_ok=True)  # left by a process that was killed

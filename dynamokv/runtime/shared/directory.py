@@ -9,11 +9,12 @@ last. The last one *hands over*: it gives the member's data to the other members
 
 Each process has one ``SharedDirectory``. The processes find each other by the data directory or,
 without one, by the member's address, which must then be fixed. The data is then *in memory*: in a
-folder of a file system that has no disk. An *application* is a server with its workers, or a lone
-process.
+folder on a file system that lives in RAM. An *application* is a server with its workers, or a lone
+process. A *user* is a process that has the member open, and is not about to end.
 
-All locks are ``flock``, which the kernel releases however a process ends. Two releases share these
-files during a deploy, so neither their names nor the way they are locked may change.
+All locks are ``flock``, which the kernel releases however a process ends. During a deploy,
+processes of two releases use these files together, so neither the names of the files nor the way
+they are locked may change.
 
 ================  ==================================  =========  ===========================
 file              who locks it                        how        the lock proves that
@@ -22,8 +23,8 @@ MEMBER.lock       the process that runs the member    exclusive  no other one ru
 RANK-<n>.lock     each process of rank n              shared     lower ranks have to yield
 USERS-<app>.lock  each process of that application,   shared     the member is still in use
                   while it is ``USING``
-LAST.lock         a process that closes, to be the    exclusive  no other one is the last,
-                  last                                           and hands the data over too
+LAST.lock         a closing process that claims to    exclusive  no other process hands the
+                  be the last user                               data over as well
 LEFT.lock         each process that knows that the    shared     the file is not outdated
                   member has left the ring
 WORKERS.lock      each process of a member in memory  shared     the data is still needed
@@ -31,22 +32,22 @@ WORKERS.lock      each process of a member in memory  shared     the data is sti
 ================  ==================================  =========  ===========================
 
 Rules:
-    - A process of the highest *rank* runs the member. One with a fixed address has a higher rank
-      than any without. Otherwise a shell that names only the directory would keep the member at a
-      random port, where no peer or client looks for it. Next, a server goes before a script, and a
-      script before a shell, which may be suspended at any time.
-    - Data in memory outlives single processes. A process deletes it if it finds no other process
-      there when it opens or closes.
+    - A process of the highest *rank* runs the member. A process whose settings name a fixed address
+      has a higher rank than any without one. Otherwise a shell that names only the directory would
+      keep the member at a random port, where no peer or client looks for it. Among the rest, a
+      server ranks above a script, and a script above a shell, which may be suspended at any time.
+    - Data in memory is kept as long as any process has the member open. A process deletes the data
+      if it finds no other such process when it opens or closes.
     - While ``LEFT.lock`` exists, a process that takes the member over forwards calls, and does not
       join the ring again. A process that starts deletes the file, unless it is locked.
     - A process that *attaches* (``shared="attach"``) never runs the member. It creates nothing and
       holds no lock. So it may be of another user, such as root, and leaves no file that the service
       could not open.
     - Closing changes no file on a disk, because that would block on a frozen file system.
-    - If the directory is deleted, its locks are lost. Each process takes its own again in the new
-      directory.
-    - The length of a socket's path is limited. A longer one is replaced by a short one in a private
-      folder of this user.
+    - If the directory is deleted, its locks are lost. Each process then takes its locks again in
+      the new directory.
+    - The length of a socket's path is limited. If the path in the directory would be too long, the
+      socket is put in a private folder of this Unix user.
 """
 
 from __future__ import annotations
@@ -108,15 +109,16 @@ LAST_LOCK: Final = "LAST.lock"
 LEFT_LOCK: Final = "LEFT.lock"
 
 RENEW_SECONDS: Final = 1.0
-"""Lost lock files are made again after this time. A command that is still deleting the directory
-would fail on them."""
+"""Deleted lock files are created again only after this time. If they came back at once, a command
+that is still deleting the directory would fail, because the directory is not empty."""
 
 WATCH_SECONDS: Final = 0.03
 """Before a takeover, the directory is watched for this long. If a file vanishes meanwhile, somebody
 is deleting the directory, and the takeover waits."""
 
 HINT_SHARE: Final = 1 / 8
-"""Share of the file system in memory for hints. Another member that is down must not fill it."""
+"""The share of the file system in memory that hints may take. Hints are writes kept for a member
+that is down, and a long outage must not fill the file system."""
 
 
 class UseState(IntEnum):
@@ -163,7 +165,8 @@ class SharedDirectory:
         state: whether this process still counts as a user of the member.
         may_hand_over: the ring may need the member when this process stops.
         program: what runs this process.
-        drained: says that the member has handed over, and its host is about to stop.
+        drained: the marker file which says that the member has handed over, and that its host is
+            about to stop.
 
     Raises:
         ConfigError: the settings name neither a directory nor a fixed address, or they bound the
@@ -265,8 +268,9 @@ class SharedDirectory:
         return is_path_locked(self._folder)
 
     def renew_locks(self) -> bool:
-        """Take this process's locks again if their files are gone. Returns False while the member
-        runs and no process has opened the new directory: the old one may be put back."""
+        """Take this process's locks again if their files are gone. Returns whether the locks are in
+        place. They are not renewed while the member still runs and no process has opened a store in
+        the new directory, because somebody may yet put the old directory back."""
         folder = self._folder
         if self._users_lock is None or not self._users_lock.is_displaced(self._users_path):
             self._renews_at = None
@@ -309,7 +313,8 @@ class SharedDirectory:
         if self._member_lock is None:
             return False
         claims = [RANK_LOCK.format(rank) for rank in range(self._rank + 1, 2 * len(Role))]
-        # Only the holder of ``MEMBER.lock`` probes these, so no probe is mistaken for a claim.
+        # Only the holder of ``MEMBER.lock`` tests these files by locking them for a moment. So a
+        # lock that it finds is a real claim to a rank, and not the test of another process.
         return any(is_locked(self._folder / claim, fcntl.LOCK_EX) for claim in claims)
 
     def give_back(self) -> None:
@@ -329,8 +334,8 @@ class SharedDirectory:
         return is_locked(self._folder / MEMBER_LOCK, fcntl.LOCK_SH)
 
     def lock_if_left(self, *, knows: bool = False) -> bool:
-        """Hold ``LEFT.lock`` if the member has left the ring, and return whether it has. ``knows``:
-        this process has seen it leave, and so creates the file."""
+        """Hold ``LEFT.lock`` if the member has left the ring, and return whether it has. With
+        ``knows``, this process has itself seen the member leave, and creates the file."""
         path = self._folder / LEFT_LOCK
         if self.state is UseState.LAST and self.config.leave_on_exit:
             knows = False  # the next start joins again
@@ -363,9 +368,9 @@ class SharedDirectory:
         return Start(progress, waits_for) if is_published else None
 
     def lock_memory_if_alone(self) -> bool:
-        """Whether the data in memory ends with this process: it is gone, or no other process shares
-        it. In the second case ``WORKERS.lock`` is now held exclusively, so that none can begin
-        to."""
+        """Whether the data in memory ends with this process, because its folder is gone or no other
+        process shares it. If no other process shares it, this one now holds ``WORKERS.lock``
+        exclusively, so that no process can begin to share it."""
         if not self.in_memory:
             return False
         if not self._folder.is_dir():
@@ -383,7 +388,8 @@ class SharedDirectory:
         self._users_lock = None
         for path in self._folder.glob(USERS_LOCK.format("-*")):
             delete_unless_locked(path)
-        # Create ``LAST.lock`` now, so that closing changes no file. If that fails, the close does.
+        # Create ``LAST.lock`` now, so that closing changes no file. If that fails, the file is
+        # created at the close after all.
         with suppress(OSError):
             os.close(open_lock_file(self._folder / LAST_LOCK))
         # Another process may delete the file before it is locked.
@@ -395,9 +401,9 @@ class SharedDirectory:
         release_all(self._users_lock)
 
     def note_stop(self, *, is_due: bool) -> None:
-        """Say whether this process has been told to stop. If so, it stops counting as a user, so
-        that no hand-over waits for its last requests. But if its server is known to go on, it
-        stays one, in place of the worker that will replace it."""
+        """Record whether this process has been told to stop. If so, it stops counting as a user, so
+        that no hand-over waits for its last requests. But if its server is known to go on, the
+        process still counts as a user, on behalf of the worker that will replace it."""
         is_due = is_due and self.program.is_stopping() is not False
         if is_due and self.state is UseState.USING:
             self._suspend_use()

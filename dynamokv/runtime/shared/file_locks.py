@@ -4,7 +4,8 @@ The kernel releases such a lock however its process ends, so a killed worker blo
 has any number of shared locks, or one exclusive lock. ``directory.py`` says what each file means.
 
 ``flock`` cannot ask who holds a lock. So a *probe* tries to take the lock, and releases it at once.
-Another process may meet the probe in that moment, and ``has_shared_locks`` allows for that.
+Another process may mistake the probe for a real lock in that moment. ``has_shared_locks`` looks
+several times to avoid that mistake.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class FileLock:
         return not os.fstat(self._descriptor).st_nlink
 
     def is_displaced(self, path: Path) -> bool:
-        """Whether it is held, and the path does not lead to its file any more."""
+        """Whether this lock is held, but ``path`` no longer leads to the locked file."""
         try:
             held = self._descriptor
             return held >= 0 and not os.path.samestat(os.fstat(held), path.stat())
@@ -69,8 +70,8 @@ def try_exclusive(path: Path) -> FileLock | None:
 
 
 def has_shared_locks(path: Path) -> bool:
-    """Whether a file has shared locks. An exclusive one is only the probe of another process that
-    runs this function."""
+    """Whether a file has shared locks. An exclusive lock does not count: it is only the probe of
+    another process that runs this function."""
     if not is_locked(path, fcntl.LOCK_EX):  # nobody has any lock
         return False
     is_probed = is_locked(path, fcntl.LOCK_SH)
@@ -79,8 +80,8 @@ def has_shared_locks(path: Path) -> bool:
 
 
 def take_lock(path: Path, kind: int) -> FileLock | None:
-    """A lock on this file, which is created if necessary. With ``LOCK_NB``, None in place of a
-    wait."""
+    """A lock on this file, which is created if necessary. If ``kind`` includes ``LOCK_NB``, returns
+    None instead of waiting for the lock."""
     try:
         return _lock_on(open_lock_file(path), kind)
     except OSError as error:

@@ -6,9 +6,9 @@ lock files in the member's directory. Whoever can ``take`` the lock opens the me
 server (``Workers``) through which all call it.
 
 When its host is about to stop, the member *hands over* its data to the other members. It is then
-*drained*. A file (``directory.drained``) says so to the next process that runs the member. That
-mark expires, so a host that does not stop after all returns to the ring. A member that has left
-permanently is marked by a lock file instead (``lock_if_left``).
+*drained*. A marker file (``directory.drained``) says so to the next process that runs the member.
+The marker expires, so a host that does not stop after all returns to the ring. A member that has
+left permanently is marked by a lock file instead (``lock_if_left``).
 
 Rules:
     - Each process is a worker, also the one that runs the member. So nothing changes for its calls
@@ -18,8 +18,8 @@ Rules:
       for another one.
     - A process that closes lets the member answer what it has begun, and closes it completely
       before another one may open it.
-    - A process that opens waits for as long as the member copies its share, and otherwise no longer
-      than its timeout. The error says what it found.
+    - A process that opens waits without limit while the member keeps copying its share of the data.
+      Otherwise it waits no longer than its timeout, and the error says why no member answers.
 """
 
 from __future__ import annotations
@@ -129,7 +129,8 @@ class Host:
         member.needs_successor.add_done_callback(self._on_place_lost)
         self.member = member
         if directory.drained.is_stop_due() and not directory.config.leave_on_exit:
-            # It was drained while another process ran it, so it tells the ring again.
+            # The member was drained while another process ran it. Now that it has restarted, it
+            # tells the ring again that its host is about to stop.
             self._stepping_aside = asyncio.create_task(
                 hand_over.hand_over(member, permanently=False)
             )
@@ -163,8 +164,9 @@ class Host:
         # A member that has left is missing from its own stored topology.
         if stored is None or stored.member(member.node_id):
             return
-        # The mark holds for ``seconds`` after it is made. A process that is about to end stays out
-        # that long in any case.
+        # The marker file of a drain is valid for ``seconds`` after it is made, and the member stays
+        # out of the ring until then. If this process is about to end, the member stays out for the
+        # full ``seconds``, whatever the age of the marker.
         mark = directory.drained
         stay_out_seconds = mark.seconds if self._is_stop_due() else mark.seconds_left()
         if stay_out_seconds:
@@ -178,7 +180,8 @@ class Host:
         return leaving.is_stop_due(self._directory.program)
 
     def _note_leaving(self) -> None:
-        """Pass on the knowledge that the member has left or is drained, from process to process."""
+        """If the member has left or is drained, record that in the directory, so that the next
+        process which runs the member knows it."""
         directory = self._directory
         workers = self.workers
         if workers is not None:
@@ -196,7 +199,8 @@ class Host:
             directory.lock_if_left(knows=has_left and self._returns_at is None)
 
     def progress(self) -> str:
-        """Differs whenever the member has copied more of its share, in whichever process."""
+        """A text that changes whenever the starting member has copied more of its share of the
+        data, whichever process runs the member."""
         start = self._directory.start()
         if start is not None and start.progress:
             self._progress = start.progress
@@ -291,7 +295,8 @@ class Host:
         await asyncio.shield(self._ending)
 
     def _on_place_lost(self, _: object) -> None:
-        """The member has lost its place or its directory. The next one joins under a new id."""
+        """The member has lost its place in the ring, or its directory. Close it, so that a new
+        member can join under a new id."""
         wipe = self._directory.in_memory
         self._ending = asyncio.create_task(self._end_and_give_back(wipe=wipe))
 
@@ -304,8 +309,8 @@ class Host:
         self.wake()
 
     async def after_failed_start(self, error: BaseException) -> None:
-        """If the worker's start was cancelled just after the member's has succeeded, hand over,
-        provided that the application ends."""
+        """Handle a start of this worker that was cancelled just after the member had started. If
+        the application ends, the member hands its data over."""
         if isinstance(error, asyncio.CancelledError) and self.member and self._stop:
             await self._stop.hand_over_if_it_ends()
 
@@ -344,7 +349,8 @@ class Host:
                 await workers.hand_over()
                 workers.close(0)
             if self._directory.in_memory and not self._directory.lock_memory_if_alone():
-                # Another process will run it with this data, so it must not say that it leaves.
+                # Another process will run the member with this data. A member that is not durable
+                # would tell the ring at its close that it leaves, so mark it as durable.
                 member.state.change_settings(durable=True)
             await member.close()
             self.member = self.workers = self._stop = None

@@ -15,11 +15,12 @@ in each process, when its handle closes.
 Rules:
     - A process that is told to stop no longer counts as a user. Once no user is left, the process
       that runs the member hands over, whether it has been closed or not.
-    - If a server is known to stop, each of its workers asks at once, unless another application
-      uses the member. So a worker that is stuck in a request until the kill holds nothing up.
-    - Otherwise the last process decides. The one that runs the member waits a moment to be the
-      last, because a takeover by another process would use up the *grace period*, the time between
-      the platform's stop signal and its kill.
+    - If a server is known to stop, each of its workers asks for the hand-over at once, unless
+      another application uses the member. So a worker that is stuck in a request until it is killed
+      does not delay the hand-over.
+    - Otherwise the last process to close decides. The process that runs the member waits a moment
+      for the others, so that it is the last. If another process had to take the member over, that
+      would use up the *grace period*, the time between the platform's stop signal and its kill.
     - After the command ``drain``, the last process hands over once more, because a member that
       keeps its place in the ring may have taken its partitions back meanwhile.
 """
@@ -72,8 +73,8 @@ class SharedStop(MemberStop):
         self._directory.drained.renew()
 
     def _return(self) -> None:
-        """The host has not stopped after all. Do nothing: the process's ``Host``, which outlives
-        this run, starts the member again."""
+        """Called if the host has not stopped after all. There is nothing to do here, because the
+        ``Host`` object of this process starts the member again."""
 
 
 class SharedExit:
@@ -83,7 +84,8 @@ class SharedExit:
         self._worker = worker
         self._directory = directory
         self._program = directory.program
-        # The member leaves the ring. Otherwise it steps aside, and will return with its disk.
+        # If true, the member leaves the ring. Otherwise it stays a member while it is down, and
+        # will return with the data on its disk.
         self._permanently = directory.config.leave_on_exit
         self._has_begun = False  # ``run`` has found that a hand-over may be needed
 
@@ -104,7 +106,7 @@ class SharedExit:
                 directory.drained.clear()
         elif await self._close_and_claim_last() and await self._check_need_again():
             # The file ``drained`` says that the member has handed over before, as for the command
-            # ``drain``. Its host is expected to stop within one grace period of that.
+            # ``drain``. Its host is expected to stop within one grace period of that hand-over.
             was_drained = directory.drained.is_stop_due()
             if was_drained and not self._permanently:
                 await self._drain()

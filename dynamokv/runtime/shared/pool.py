@@ -5,11 +5,15 @@ socket, and bypasses the event loop. A new connection is used only after the mem
 the message that it sends when it accepts one, and after both have named their feature levels.
 
 Rules:
-    - A connection closes when its last reference is dropped. So clearing ``_idle`` closes those.
-    - The event loop opens connections, and a calling thread only takes one and puts it back. Each
-      is a single operation on a list, so a signal handler that calls again needs no lock.
-    - A connection whose call did not get its reply is closed, so that no other call gets it.
-    - A pool serves one link to one member. It is closed when that link ends.
+    - A connection closes when its last reference is dropped. So clearing the list ``_idle`` closes
+      the idle connections.
+    - The event loop opens connections. A calling thread only takes a connection from ``_idle`` and
+      puts it back. Both are single operations on a list, so no lock is needed, even if a signal
+      handler makes a call in the middle of another.
+    - A connection whose call did not get its reply is closed, so that no later call gets that
+      reply.
+    - A pool serves one member for as long as the worker's ZeroMQ connection to it lasts. The pool
+      is closed when that connection ends.
 """
 
 from __future__ import annotations
@@ -33,11 +37,12 @@ from dynamokv.wire.previous_release import takes_greeting, writers_for
 log = get_logger("dynamokv.runtime")
 
 CONNECTIONS_MAX: Final = 16
-"""Each takes a descriptor here and in the member. Further concurrent calls go through the event
-loop, where they share requests."""
+"""Each connection takes a file descriptor here and in the member. Further concurrent calls go
+through the event loop, which can combine several calls in one request."""
 
 PAUSE_SECONDS: Final = 1.0
-"""Pause after a connection could not be opened: either process is short of descriptors."""
+"""Pause after a connection could not be opened, as when this process or the member's is short of
+file descriptors."""
 
 CHECK_SECONDS: Final = 0.1
 """A waiting thread notices within this time that the pool is closed, or the loop has stopped."""
@@ -81,7 +86,8 @@ class UnixPool:
                 reply = NO_REPLY
                 reply = self._wait(stream, deadline)
         except OSError as error:
-            # The connection has ended. Only an exception of a signal handler is raised again.
+            # The connection has ended. The error is raised again only if it came from a signal
+            # handler of the application, and not from the socket.
             raise_interrupt(error)
         finally:
             if reply is NOT_SENT or reply is NO_REPLY:

@@ -4,13 +4,15 @@ Only the settings of the process that runs the member have an effect, so the oth
 theirs differ.
 
 Rules:
-    - A difference is a warning. With an error, the new workers of a rolling restart could never
-      bring changed settings. ``startup.member.compare`` refuses settings that are fixed for the
-      ring, and the directory refuses another engine.
-    - A member that syncs less often than this process asks for is refused too, because a power cut
-      would lose writes that the process takes for durable.
-    - A process with ``shared="attach"`` needs no settings, so its defaults are no difference. The
-      exception is the serializer, with which it reads the values of the others.
+    - A difference only causes a warning. If it were an error, a rolling restart could never change
+      a setting, because the new workers would be refused. There are exceptions:
+      ``startup.member.compare`` refuses a difference in settings that are fixed for the ring, and
+      ``SharedDirectory`` refuses another storage engine.
+    - A process is also refused if the member syncs less often than the process asks for, because a
+      power cut would lose writes that the process takes for durable.
+    - A process with ``shared="attach"`` needs no settings, so those that it leaves at their
+      defaults are not compared. The exception is the serializer, which it needs to read the values
+      that the other processes write.
     - Secrets are compared by a hash, and not even that is logged.
 """
 
@@ -32,7 +34,8 @@ _NOT_COMPARED: Final = frozenset(
     | {"server", "switch_interval", "cluster", "partitions", "n", "engine"}
     | {"local_copies_max", "local_copies_bytes_max"}
 )
-"""Settings of each single process, of the first start only, of the ring, and of the directory."""
+"""Settings that are not compared here. Some apply to a single process, or only to the first start.
+The others belong to the ring or to the data directory, and are checked elsewhere."""
 
 _SAFEST_FIRST: Final = (Durability.FSYNC.value, Durability.INTERVAL.value, Durability.OS.value)
 
@@ -82,7 +85,8 @@ def _text(name: str, value: Any) -> str:
     if name == "secret":
         return " ".join(secret.derived(b"shared member").hex() for secret in value)
     if name == "serializer" and value is not None:
-        # Not the module: that of a script is ``__main__`` in one process and not in the next.
+        # A class or function is named without its module, because a script's module is ``__main__``
+        # in one process and has another name in the next.
         if isinstance(value, ModuleType):
             return value.__name__
         return str(getattr(value, "__qualname__", type(value).__qualname__))

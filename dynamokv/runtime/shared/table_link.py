@@ -3,16 +3,18 @@ call.
 
 The member sends a greeting on each new connection to its socket for direct calls, and attaches two
 file descriptors: those of the table, and of the *stamp*, which shows whether that table is still
-the current one. A worker opens one such connection only for that. A plain read of the greeting
-discards the files.
+the current one. A worker opens one such connection only to get these descriptors. On its other
+connections it reads the greeting in the ordinary way, which discards them.
 
 Rules:
-    - The table's leases end by the member's monotonic clock, so a worker has to compare clocks. The
-      member writes its time into the table just before the greeting. By the worker's clock, that
-      time must lie between its connect and the arrival of the greeting. If it does not, as in
-      another time namespace, the worker uses no table. If it does, the worker's clock is behind by
-      no more than the time from the connect to the member's reading, and the worker stops reading
-      earlier by that much.
+    - A value in the table may be read only until its lease ends, by the member's monotonic clock.
+      So a worker has to compare that clock with its own. The member writes its time into the table
+      just before the greeting. By the worker's clock, that time must lie between the worker's
+      ``connect`` and the arrival of the greeting. If it does not, as in another time namespace, the
+      worker uses no table.
+    - If the time passes that check, the worker's clock may still be behind, but at most by the
+      difference between the member's time and the time of the ``connect``. The worker treats each
+      lease as shorter by that much.
     - Without the table, for whatever reason, calls go to the member.
 """
 
@@ -35,7 +37,8 @@ from dynamokv.util.real_time import monotonic
 log = get_logger("dynamokv.runtime")
 
 LAG_SECONDS_MAX: Final = 0.02
-"""After a slower answer the worker asks again, so that it can use more of each lease."""
+"""The worker shortens each lease by the time that the member took to answer. If that is more than
+this limit, the worker asks again, in the hope of a faster answer."""
 
 PAUSE_SECONDS_MIN: Final = 0.1
 PAUSE_SECONDS_MAX: Final = 30.0
@@ -59,7 +62,7 @@ class TableLink:
         self._timer: asyncio.TimerHandle | None = None
 
     def fetch(self) -> None:
-        """Ask the present member."""
+        """Start to fetch the table from the process that runs the member now."""
         self.stop()
         self._backoff.reset()
         if hasattr(socket, "MSG_CMSG_CLOEXEC"):  # macOS has neither this nor anonymous files

@@ -67,11 +67,12 @@ def can_spare(connection: socket.socket, count: int) -> bool:
 
 
 class UnixStream:
-    """One end of a connection, for one thread at a time. It closes when it is dropped, because an
-    exception of a signal handler may take it from its caller at any moment.
+    """One end of a connection, for one thread at a time. It closes when its last reference is
+    dropped, because a signal handler may raise an exception at any moment, and so keep the caller
+    from closing it.
 
-    Its methods raise ``OSError`` if the connection has ended. ``writers`` are those for the release
-    at the other end.
+    Its methods raise ``OSError`` if the connection has ended. ``writers`` are the functions that
+    encode messages in the format of the release at the other end.
     """
 
     def __init__(self, connection: socket.socket) -> None:

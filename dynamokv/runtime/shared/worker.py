@@ -4,16 +4,19 @@ A handle with ``shared`` calls ``open_shared``. The worker's ``Host`` runs the m
 process whenever no other process does.
 
 A single blocking call is *direct*: it bypasses the worker's protocol core. In the process that runs
-the member, it goes to the member on the event loop. In the others it goes by a connection of its
-own (``pool``), on which the calling thread waits.
+the member, the call goes to the member on the event loop. In other processes it uses a connection
+of its own (see ``pool``), on which the calling thread waits.
 
 Rules for direct calls:
-    - Only the plain case is handled here: a member is linked, and answers. In any other case the
-      core gets the request (``protocol.worker``), and is told whether a member may have applied it.
+    - Only the plain case is handled here: the worker is connected to a member, and that member
+      answers. In any other case the core (``protocol.worker``) gets the request, and is told
+      whether a member may have applied it.
     - A direct call must not overtake a request that its caller no longer waits for, such as an
-      interrupted write. Until the member has read that request, calls follow it through the core.
-    - Greenlets do not wait on connections. They share a thread with the loop, so they would save
-      little, and thousands of them gain from sharing requests.
+      interrupted write. Until the member has read that request, later calls go through the core,
+      which sends them after it.
+    - Greenlets make no direct calls over connections. They share a thread with the event loop, so
+      they would save little. And with thousands of greenlets, it is faster to let the core combine
+      their calls into fewer requests.
 """
 
 from __future__ import annotations
@@ -66,7 +69,8 @@ ASK_MS: Final = 2000
 """Timeout of a request for the member's status."""
 
 REPORT_SECONDS: Final = 1.0
-"""Interval at which a process whose ``status()`` cannot wait fetches the member's."""
+"""Interval at which the member's status is fetched for a handle whose ``status()`` must not
+wait."""
 
 HAND_OVER_POLL_SECONDS: Final = 0.05
 """Interval of the polls whether the member has moved to its fixed address."""
@@ -96,8 +100,9 @@ class WorkerRuntime(DirectRuntime):
     Attributes:
         host: runs the member when no other process does.
         document: the member's last status reply.
-        before_close: the handle runs it before ``close``. It lets the member hand over if the
-            application ends with this process.
+        before_close: the handle runs this step before ``close``. The step lets the member *hand
+            over*, which is to give its data to the other members, if the application ends with this
+            process.
         table: the member's read table, in shared memory. ``_table_link`` fetches and sets it.
     """
 
@@ -130,7 +135,7 @@ class WorkerRuntime(DirectRuntime):
         self._asking: asyncio.Task[None] | None = None
         self._next_report: asyncio.TimerHandle | None = None
         # Rate limits that this process has changed, by their bucket and whether they are for each
-        # client. The next member gets them, too.
+        # client. They are sent again whenever another process takes the member over.
         self._limits: dict[tuple[str, str], m.ManageRequest] = {}
         self._limit_sent: asyncio.Future[Any] | None = None  # the answer to the latest change
         self._path = path = directory.direct_socket
@@ -200,14 +205,14 @@ class WorkerRuntime(DirectRuntime):
             self.document = {**self.document, "status": status, "healthy_at": []}
 
     async def catch_up(self, *, waits: bool = True) -> None:
-        """Fetch the topology, whose changes are announced only at the member's next poll.
-        ``waits``: also for a member that is changing its process."""
+        """Fetch the topology now, because the member announces changes only at its next poll. With
+        ``waits``, also wait for a member that is moving to another process."""
         if self.core.linked:  # a new link fetches it anyway
             self.executor.perform([self.core.ask_topology()])
         with suppress(TimeoutError):
             brief_seconds = POLL_SECONDS if self.core.linked else 0
             async with asyncio.timeout(None if waits else brief_seconds):
-                await self.refresh()  # the member answers in order
+                await self.refresh()  # answered after the request for the topology
 
     def needs_hand_over(self, *, permanently: bool) -> bool:
         """Whether ``drain`` has something to do, as far as this process knows."""
@@ -323,8 +328,9 @@ class WorkerRuntime(DirectRuntime):
             return _unanswered(request, started, began_ms)
         if is_refusal(reply):
             return _refused(request, started)
-        # The core looks a lost put up in the key's record, and needs the receipts to tell other
-        # writes from it. ``is_lost_put``: the put's coordinator shut down before it answered.
+        # If the reply to a put is lost, the core reads the key's record to see whether the put was
+        # applied. It needs the receipts of answered puts to tell those from the lost one.
+        # ``is_lost_put`` is true if the put's coordinator shut down before it answered.
         if type(reply) is m.PutDone:
             self.core.note_receipt(reply)
         elif type(reply) is m.Failed and is_lost_put(request, reply):
@@ -335,16 +341,16 @@ class WorkerRuntime(DirectRuntime):
         return reply
 
     def note_interrupt(self, futures: list[ThreadFuture]) -> None:
-        """A signal has ended a thread's wait for these calls. No call goes by the pool until
-        ``forget`` has told the core, because it could overtake them."""
+        """A signal has ended a thread's wait for these calls. Until ``forget`` has told the core of
+        that, no new call uses the pool, because it could overtake the interrupted ones."""
         self._interrupted.update(futures)
 
     # --- direct calls, on the loop ----------------------------------------------------------------
 
     def resume(self, unfinished: Unfinished, future: ThreadFuture) -> None:
-        """Continue a request that ``call_directly`` has not finished; ``future`` gets its reply. It
-        goes straight to the member if this process runs that and the core may be bypassed, and
-        otherwise through the core."""
+        """Continue a request that ``call_directly`` has not finished; ``future`` gets its reply.
+        The request goes straight to the member if the member runs in this process and the core may
+        be bypassed. Otherwise it goes through the core."""
         request = unfinished.request
         if isinstance(unfinished, Unanswered):
             self._give_lost(unfinished, future)
@@ -366,7 +372,8 @@ class WorkerRuntime(DirectRuntime):
         self._interrupted.difference_update(futures)
 
     def on_link(self, peer: bytes, up: bool) -> None:
-        """A member runs, or is gone. The next one may belong to another ring."""
+        """The connection to the member has come up or gone down. The member behind a new connection
+        may belong to another ring."""
         if up:
             self.executor.forget_ring()  # drops the ring's tag, which frames carry
         super().on_link(peer, up)
@@ -396,7 +403,8 @@ class WorkerRuntime(DirectRuntime):
         self._table_link.stop()
 
     def _on_local_reply(self, future: ThreadFuture, reply: Any) -> None:
-        """Handle an answer of the member in this process, as ``call_directly`` does with others."""
+        """Handle a reply of the member in this process, as ``call_directly`` handles the reply of a
+        member in another process."""
         call = self._local.pop(future, None)
         if call is None:
             return
@@ -483,7 +491,8 @@ async def open_shared(config: NodeConfig, timeout: float, hooks: Hooks = NO_HOOK
 
 
 async def _until_at_fixed_address(worker: WorkerRuntime, timeout: float) -> None:
-    """Wait until a process that runs the member at a random port has handed it over."""
+    """Wait until the member listens at a fixed address. A process that runs it at a random port
+    gives it up to a process whose settings name a fixed address, such as this one."""
     deadline = worker.loop.time() + timeout
     while "settings" in worker.document and not is_fixed(worker.document["settings"]["address"]):
         if worker.host.failure is not None:

@@ -1,1 +1,2 @@
-"""The stop of a member: what starts its hand-over, and who waits for it."""
+"""The stop of a member: what makes it hand its data over to the other members, and who waits for
+that."""

@@ -8,8 +8,8 @@ no secret, and only a user who could delete the member's data can make the reque
 Rules:
     - A request holds while the command has a lock on the file. So the file of a command that was
       killed drains no later member.
-    - Both sides only append. The command writes ``?``, and the member ``.`` at each poll, as a sign
-      of life, and then its result and a line feed.
+    - Both sides only append to the file. The command writes ``?``. The member writes ``.`` at each
+      poll, as a sign of life, and finally its result and a line feed.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ POLL_SECONDS: Final = 0.05
 
 
 class DrainRequest:
-    """The file in a data directory. A member without one gets no requests."""
+    """The request file in a data directory. A member without a data directory gets no requests."""
 
     def __init__(self, directory: Path | None) -> None:
         self._path = directory.resolve() / DRAIN if IS_POSIX and directory else None
@@ -40,7 +40,7 @@ class DrainRequest:
     # --- for the member ---------------------------------------------------------------------------
 
     def acknowledge(self) -> bool:
-        """Whether a command waits for an answer. It is told that one will come."""
+        """Whether a command waits for an answer. If so, append a sign of life for it."""
         return self._append(".")
 
     def answer(self, result: str) -> None:
@@ -57,7 +57,8 @@ class DrainRequest:
             has_command = not try_flock(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
             is_awaited = has_command and not file.read().endswith(b"\n")
             if is_awaited:
-                # If this fails on a full disk, the result stays true, so the member still drains.
+                # If this write fails on a full disk, ``is_awaited`` stays true, so the member still
+                # drains.
                 file.write(text.encode())
         return is_awaited
 

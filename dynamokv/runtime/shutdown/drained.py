@@ -6,9 +6,11 @@ next of them would join the ring, and copy all the data back just before the sto
 period* is the time that the platform gives a host between the stop signal and the kill.
 
 Rules:
-    - A worker of the same server that takes the member over forwards calls, and does not join the
-      ring just before the host stops. If the member has kept its place for a later return, that
-      worker repeats the hand-over. A process of any other application returns to the ring.
+    - The file, called the *mark*, names the application that was drained. If a worker of that
+      application takes the member over, it forwards calls, and does not join the ring. If the
+      member has kept its place in the ring for a later return, that worker repeats the hand-over of
+      the data.
+    - If a process of any other application takes the member over, the member returns to the ring.
     - The mark expires. So a host that does not stop after all returns to the ring.
 """
 
@@ -49,7 +51,7 @@ class DrainMark:
             file.write(self._application)
 
     def seconds_left(self) -> float:
-        """For how long it still holds for this application; 0 if it does not."""
+        """The seconds for which the mark is still valid for this application; 0 if it is not."""
         with suppress(OSError):
             if self._path.read_bytes() == self._application:
                 return max(0.0, self.seconds - abs(time.time() - self._path.stat().st_mtime))

@@ -28,8 +28,11 @@ IsGuess: TypeAlias = Callable[[], bool]
 
 def is_needed(runtime: Runtime, *, permanently: bool) -> bool:
     """Whether ``hand_over`` may have something to do. ``permanently``: the member leaves, and will
-    not return with its disk. Even the last member of a ring may have to wait: another may have
-    left because it mistook the end of a worker for that of its host, and is about to return."""
+    not return with its disk.
+
+    Even the last member of a ring may have to wait before it stops. Another member may have left
+    because it mistook the end of a worker for the end of its host, and be about to return.
+    """
     state = runtime.state
     record = state.ring.topology
     if record is None or not state.ring.is_member(runtime.node_id):
@@ -37,8 +40,8 @@ def is_needed(runtime: Runtime, *, permanently: bool) -> bool:
     if permanently:
         # A ring that is still in its first epoch has never had another member.
         return len(state.ring.member_ids) > 1 or record.epoch > 1
-    # It keeps its place, so it hands over only if the ring is too small for a majority without it.
-    # ``or_soon`` also counts the partitions that it is still copying.
+    # The member keeps its place, so it hands over only if the ring is too small for a majority
+    # without it. ``or_soon`` also counts the partitions that the member is still copying.
     return depends_on(record, runtime.node_id, or_soon=True)
 
 
@@ -49,8 +52,9 @@ async def hand_over(
 
     Args:
         permanently: the member leaves; otherwise it will return with its disk.
-        is_guess: whether its application may go on after all. A member that only guesses gives up
-            sooner, so it tries again if its host has meanwhile been told to stop.
+        is_guess: whether its application may go on after all. A hand-over that rests on such a
+            guess is given up sooner. If it was given up, and the host is by then known to stop, it
+            is tried again.
     """
     if not is_needed(runtime, permanently=permanently):
         return True

@@ -7,14 +7,14 @@ wait for slow requests, until the platform kills it. So this file also polls for
 In a *hand-over*, a member gives its data and its vote to the others. It either leaves the ring
 permanently, under the setting ``leave_on_exit``, or *steps aside*, and will return with its disk.
 
-Four things start that, and the first one counts:
+Four events start a hand-over, and the first to occur counts. Each has a method of ``MemberStop``:
 
 - the command ``drain``, which ``_poll`` notices: ``_drain``;
 - a server that shuts down, which ``_poll`` notices too: ``_at_shutdown``;
 - a join that has not succeeded: ``after_failed_start``;
 - the close of the handle: ``run``.
 
-For all but the first, the ``Program`` (the server that runs this process) says whether the
+Except for ``drain``, the ``Program`` (the server that runs this process) is asked whether the
 application ends, or only this process.
 
 Rules:
@@ -23,9 +23,9 @@ Rules:
       a stop. If a signal kills the process, it cannot be put off for a hand-over, because the
       application would run on meanwhile, perhaps without its locks. So the member then stops as in
       a crash. Only a worker of granian that still loads gets a handler (``servers/granian.py``).
-    - After the hand-over the member still serves its application, as a client if it has left. If
-      the application still waits for the join, that wait is ended, because a server shuts down only
-      after its start-up.
+    - After the hand-over the member still serves its application, as a client if it has left the
+      ring. If the application is still waiting for the member to join, that wait is ended.
+      Otherwise the server would be stuck in its start-up, and could not shut down.
     - A new member that joins together with other new ones leaves, even without ``leave_on_exit``.
       If a ring grows from two members to five, and the three new hosts are then switched off, the
       old two would have no majority. The new member leaves even if the others have finished their
@@ -59,13 +59,15 @@ from dynamokv.util.real_time import monotonic
 log = get_logger("dynamokv.ring")
 
 CALLED_OFF: Final = "CALLED_OFF.stamp"
-"""Marks the directory of a newcomer that has left without ``leave_on_exit``."""
+"""A file that marks the directory of a new member which has left the ring during its join, although
+``leave_on_exit`` is not set."""
 
 POLL_SECONDS: Final = 0.25
 """Interval of the polls whether the host stops."""
 
 ADMISSION_SECONDS: Final = 0.5
-"""A process that has asked for a place waits this long for it, so that it can give it back."""
+"""A stopping process that has asked to join the ring waits this long for the answer. If it was
+admitted, it can then leave properly."""
 
 BLOCKED_SECONDS: Final = 5.0
 """uvicorn does not wait for a member whose event loop has stood still for this long."""
@@ -79,7 +81,8 @@ def may_hand_over(config: NodeConfig) -> bool:
 
 
 def is_stop_due(program: Program) -> bool:
-    """Whether this process is about to end. The masters of some servers signal no workers."""
+    """Whether this process is about to end. The masters of some servers send their workers no
+    signal, so the ``program`` is asked too."""
     return is_ending() or (isinstance(program, PreForkServer) and bool(program.is_stopping()))
 
 
@@ -97,11 +100,12 @@ class MemberStop:
 
     The member's ``startup`` is ``done`` once its core is ready or has failed, and ``over`` once its
     start has returned. ``stopping.note_begin`` lets the close exceed its time limit. ``is_guess``
-    tells a hand-over whether the application may go on after all; it then gives up sooner.
+    says whether the application may go on after all; if so, the hand-over is given up sooner.
 
     Attributes:
-        returns_at: when it joins again after it has left for a stop, in monotonic seconds. It is
-            infinite while it leaves, and None if no return is planned.
+        returns_at: when the member joins again if it has left for a stop that does not come, in
+            monotonic seconds. The value is infinite while the member is leaving, and None if no
+            return is planned.
     """
 
     def __init__(self, member: MemberRuntime, config: NodeConfig, program: Program) -> None:
@@ -128,7 +132,8 @@ class MemberStop:
             self._called_off_file is not None and owner_of(self._called_off_file) is not None
         )
         if self._was_called_off:
-            # It has left in its last run, so it asks to stay after all, or joins as a new member.
+            # The member left the ring in its last run. With this setting, it asks the ring to let
+            # it stay after all, or else joins as a new member.
             member.state.change_settings(leave_on_exit=True)
         member.core.state.topology_listeners.append(self._note_other_joins)
         member.background.every("stop", POLL_SECONDS, self._poll)
@@ -154,7 +159,7 @@ class MemberStop:
         if self._hand_over_task is not None:
             await asyncio.wait([self._hand_over_task])
         if self._task is not None:
-            await asyncio.sleep(0)  # it may have an answer for ``drain``
+            await asyncio.sleep(0)  # lets the task write its answer for ``drain``
             self._task.cancel()
 
     async def after_failed_start(self, error: BaseException) -> None:
@@ -200,9 +205,9 @@ class MemberStop:
         self._request.answer(result)
 
     async def _at_shutdown(self) -> None:
-        """Hand over at a server's shutdown. ``_poll`` repeats this until a hand-over was tried,
-        because the member may get a place in the ring only later, or its last user may end only
-        later."""
+        """Hand over at a server's shutdown. ``_poll`` repeats this until a hand-over was tried. The
+        first call may be too early: the member may not have been admitted to the ring yet, or other
+        processes may still use it."""
         began = monotonic()
         if not self._has_acted:
             self._has_acted = await self.hand_over_if_it_ends()
@@ -216,8 +221,9 @@ class MemberStop:
             self._member.on_ready()  # as if the core had reported that it is ready
 
     def _without_stop(self) -> None:
-        """Nothing says that the host stops: return to the ring when that is due. Once a called-off
-        join has succeeded after all, delete its file."""
+        """Called while nothing says that the host stops. A member that has left returns to the ring
+        when that is due. If a member that once gave up its join has now joined, the file
+        ``CALLED_OFF`` is deleted."""
         member = self._member
         if member.core.life.phase is Phase.LEFT:
             if self.returns_at is not None and monotonic() > self.returns_at:
@@ -241,7 +247,7 @@ class MemberStop:
         return True
 
     async def _await_admission(self) -> None:
-        """If its request for a place in the ring may be under way, wait a moment for the answer."""
+        """If the member's request to join may be under way, wait a moment for the answer."""
         member = self._member
         until = member.loop.time() + ADMISSION_SECONDS
         while member.state.ring.topology is None and member.transport.has_link():
@@ -256,7 +262,8 @@ class MemberStop:
         return hand_over.is_needed(member, permanently=self._leaves_permanently())
 
     def _leaves_permanently(self) -> bool:
-        """Whether it leaves: under ``leave_on_exit``, or as a newcomer that joins beside others."""
+        """Whether the member leaves the ring, and does not just step aside. It leaves under
+        ``leave_on_exit``, and if it is still joining together with other new members."""
         return self._permanently or (self._joins_with_others and not self._member.startup.over)
 
     def _note_other_joins(self, _: frozenset[int]) -> None:
@@ -309,7 +316,8 @@ class MemberStop:
         return not await self._program.goes_on()
 
     def _on_drain(self) -> None:
-        """``drain`` waits for this member."""
+        """Called while the command ``drain`` waits for this member. Only a shared member has
+        something to do here."""
 
     def _return(self) -> None:
         """The host has not stopped after all: start a new run of the member."""

@@ -3,7 +3,7 @@
 In a *hand-over*, a member whose application ends gives its data to the others. That may begin
 during the join, when the handle has no reference to the member yet. So both use this module:
 
-- The handle says whether it will try a failed start again. If so, no hand-over is needed.
+- The handle says whether it will retry a failed start. If it will, no hand-over is needed.
 - The member says that a hand-over has begun. The handle's close then waits beyond its time limit.
 
 Clients import this too, so it imports nothing of a member.

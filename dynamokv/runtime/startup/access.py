@@ -19,8 +19,8 @@ log = get_logger("dynamokv.runtime")
 
 def admitted_users(config: NodeConfig) -> set[int] | None:
     """The only users who may connect; None if the user does not matter, or cannot be known.
-    If it cannot be known, the member has the secret of its user
-    (``runtime/process/user_secret.py``)."""
+    Where the user of a connection cannot be known, the member is protected by a secret that belongs
+    to its own user (``runtime/process/user_secret.py``)."""
     if not is_private(config) or not are_users_known():
         return None
     owner = owner_of(config.data_dir) if config.data_dir else None
@@ -42,8 +42,8 @@ def tell_if_open(config: NodeConfig, transport: ZeroMQTransport) -> None:
 
 
 def close_to_others(directory: Path) -> None:
-    """For the directory of a custom engine, whose files may be readable by all. A directory that
-    is meant for all users, such as ``/tmp``, stays as it is."""
+    """Deny other users access to the directory of a custom engine, whose files may be readable by
+    all. A directory that is meant for all users, such as ``/tmp``, stays as it is."""
     with suppress(OSError):  # the engine has none, or this process does not own it
         mode = directory.stat().st_mode
         if mode & stat.S_IRWXO and not mode & stat.S_ISVTX:

@@ -1,8 +1,9 @@
 """Rings of one member, in applications that have several processes or hosts.
 
 A member without seeds, without a data directory and not shared has a store that only its process
-sees. In the workers of a server, what one wrote would be missing in the others. So only one worker
-may have such a member. Other hosts cannot be seen from here, so for them there is only a notice.
+sees. If each worker of a server had such a member, what one worker wrote would be missing in the
+others. So only one worker may have such a member. Several hosts have the same problem, but a member
+cannot detect other hosts, so it only logs a notice.
 """
 
 from __future__ import annotations
@@ -22,7 +23,8 @@ from dynamokv.util.system import fcntl
 log = get_logger("dynamokv.runtime")
 
 _locks: Final[list[int]] = []
-"""A file with locks, which last as long as it is open."""
+"""The descriptor of the lock file, once it is open. It stays open, because its locks end when it is
+closed."""
 
 
 def has_log(config: NodeConfig) -> bool:
@@ -31,8 +33,9 @@ def has_log(config: NodeConfig) -> bool:
 
 
 def tell_alone(config: NodeConfig, notice: str) -> None:
-    """Log that a member is a ring of its own. That is a warning for the shared member of an
-    application, which may run on many hosts. A script without a log is not bothered."""
+    """Log that a member is a ring of its own. The notice is a warning for the shared member of an
+    application, because that application may run on many hosts. For other members, and in a script
+    that has not set up logging, it has the level INFO."""
     # ``FREE_PORT`` is any port on the loopback, at which no other host reaches the member.
     is_of_application = config.shared and config.address == FREE_PORT
     (log.warning if is_of_application and has_log(config) else log.info)(notice)

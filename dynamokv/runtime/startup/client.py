@@ -65,7 +65,8 @@ def client_core(
 
 
 def client_state(config: ClientConfig | NodeConfig) -> ProcessState:
-    """The state of a worker, which leaves the seeds to its member."""
+    """The state of a worker's protocol core. It has no seeds, because a worker talks only to the
+    member that its host shares."""
     return ProcessState(core_settings(config, seeds=()), SystemClock(), SystemRng())
 
 

@@ -22,8 +22,9 @@ from dynamokv.storage.lsm.engine import LSMEngine
 
 
 class ColdReadSetup:
-    """``working_set`` is ``None`` for other engines, which cannot tell if a read would wait, and
-    if ``threads_max`` is 0. The event loop then reads the store itself."""
+    """The three parts, for one member. ``working_set`` is ``None`` if ``threads_max`` is 0, or if
+    the engine is not ``LSMEngine``: only that engine can tell whether a read would wait. The event
+    loop then reads the store itself."""
 
     # An *image* is a copy of a row as it was when a backup's snapshot was taken. A restart ends the
     # snapshot, so the images of an earlier run are garbage.

@@ -5,9 +5,9 @@ a restart, their ring could not start one member at a time.
 
 Rules:
     - A copy of the directory takes a new port. At the port of a stopped original, the ring would
-      mistake the copy for that member. So a file in the directory, the *stamp*, names the directory
-      in which the member last served at its recorded address, by inode and by path. A directory
-      that matches neither is a copy.
+      mistake the copy for that member. So a file in the directory, the *stamp*, records the inode
+      and the path that the directory had when the member last served at its recorded address. A
+      directory that has neither that inode nor that path is a copy.
     - A directory without a stamp counts as the original, unless it holds a store that was set
       aside.
     - The only member of a ring records a new address by itself, and takes any port.
@@ -31,7 +31,8 @@ STAMP: Final = "directory.stamp"
 def address_to_try(bind: str, directory: Path | None, known: Sequence[str]) -> str:
     """The address to try before ``bind``; empty if there is none. ``known``: the addresses in the
     stored record, this member's first."""
-    # Not with a fixed port, for the only member of a ring, or for one that is no member any more.
+    # There is nothing to try if the port is fixed, if this is the only member of its ring, or if it
+    # is no member any more.
     _, fixed_port = split_address(bind)
     if fixed_port or directory is None or len(known) < 2 or not known[0]:
         return ""
@@ -45,7 +46,7 @@ def address_to_try(bind: str, directory: Path | None, known: Sequence[str]) -> s
 def stamp(directory: Path) -> None:
     """Note that this directory is the member's own."""
     flags = os.O_RDWR | os.O_NOFOLLOW
-    # A member on a full disk has to start, so that it can delete.
+    # Errors are ignored, because a member on a full disk has to start, so that keys can be deleted.
     with suppress(OSError), os.fdopen(open_private(directory / STAMP, flags), "r+b") as file:
         if file.read() != (text := b"%s %s\n" % _identity(directory)):
             file.seek(0)
@@ -58,11 +59,12 @@ def _identity(directory: Path) -> tuple[bytes, bytes]:
 
 
 def is_original(directory: Path) -> bool:
-    """Whether the member has last served from this directory, which is then no copy."""
+    """Whether the member has last served from this very directory, so that it is no copy."""
     # The stamp is not synced, so a power cut may leave it empty.
     with suppress(OSError):
         if text := (directory / STAMP).read_bytes():
             inode, _, path = text.removesuffix(b"\n").partition(b" ")
             return not {inode, path}.isdisjoint(_identity(directory))
-    # Only the folder into which a removed member's store was moved has this file.
+    # There is no stamp. The directory is the original, unless it is the folder into which a removed
+    # member's store was moved. Only such a folder has the file ``ADDRESSES``.
     return not (directory / ADDRESSES).exists()

@@ -5,13 +5,15 @@ Rules:
     - A member with the only copy of a partition stays, and refuses writes. An empty successor
       would answer that its keys do not exist, although the directory may only have moved.
     - If the very same files are back when the replacement is due, the member only restarts on them.
-      Its peers may have had the same outage, and if all set their stores aside, no ring would be
-      left.
-    - Otherwise the successor has a new id, because this member's votes and promises are lost. It
-      names the member that it replaces, whose port it may not get, and it never founds a ring.
-    - These instructions are written to the disk before this member closes, for whichever process
-      opens the directory next. Any store that is there by then is set aside (``set_aside.py``): it
-      may be an old copy, or a part of this one.
+      Its peers may have lost their directories for a moment too. If all of them then gave up their
+      stores, no ring would be left.
+    - Otherwise the successor has a new id, because this member's votes and promises are lost. The
+      successor names the member to replace by its id, because it may not get the same port. It
+      never founds a ring.
+    - That id and the ring's addresses are written to the directory before this member closes, for
+      whichever process opens the directory next. Any store that is there by then is moved to a
+      subfolder (``set_aside.py``), because it may be an old copy, or only a part of this member's
+      store.
     - A shared member in memory just starts again, as after a reboot.
 """
 
@@ -33,7 +35,7 @@ from dynamokv.util.logs import get_logger
 log = get_logger("dynamokv.runtime")
 
 CHECK_SECONDS: Final = 0.5
-"""Time between two checks of a member that does not write."""
+"""Time between two checks of the directory. A member that writes also checks before its writes."""
 
 
 class Replacement(NamedTuple):
@@ -86,7 +88,7 @@ class DirectoryWatch:
 
     def _prepare(self) -> bool:
         """Note in the directory that its next member replaces this one, unless the store is back.
-        Returns whether that member may start."""
+        Returns whether that next member may start."""
         if (replacement := replacement_of(self._runtime.core)) is None:
             return False
         try:

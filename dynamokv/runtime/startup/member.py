@@ -102,8 +102,8 @@ async def open_node(
     """A member that is ready to serve. If anything fails, nothing is left open.
 
     Under ``remove_after`` or ``leave_on_exit``, a member that finds that it has lost its place sets
-    its data aside, and joins as a new one. So does one that meets another copy of its directory or
-    of its ring, and has to give way to that copy.
+    its data aside, and joins as a new member. A member does the same if it meets another copy of
+    its directory or of its ring, and has to give way to that copy.
 
     Args:
         in_memory: its directory is lost with the host.
@@ -129,14 +129,15 @@ async def open_node(
                 await start(member, timeout)
             except JoinRefused:
                 if member.state.settings.replace and forget_replacement(config):
-                    continue  # the ring has removed that member meanwhile
+                    continue  # the member to replace was removed meanwhile
                 if not (is_durable and member.needs_successor.done()):
                     raise
             if not (is_durable and member.needs_successor.done()):
                 break
             await _close_and_set_aside(member, config, timeout)
-    # Unless its entry in the topology is still to be corrected, note in the directory that the
-    # member has served from it. By that, a later start tells the original from a copy.
+    # Note in the directory that the member has served from it, unless the member's entry in the
+    # topology is still to be corrected. A later start uses that note to tell the original directory
+    # from a copy.
     if is_durable and config.data_dir and not member.core.life.move.correction:
         former_port.stamp(config.data_dir)
         seedless.stamp(config, config.data_dir)
@@ -167,13 +168,16 @@ async def _close_and_set_aside(lost: MemberRuntime, config: NodeConfig, timeout:
 
 
 def _as_returning(config: NodeConfig, own: own_address.OwnAddress) -> dict[str, Any]:
-    """What differs for a new member whose directory held a removed one. It looks for that ring,
-    and does not keep its application waiting while it copies."""
+    """The settings that differ for a new member whose directory has held a removed member. The new
+    member looks for the ring of the removed one, and does not keep its application waiting while it
+    copies its share."""
     former = tuple(former_ring(config))
     address = own.for_peers(config)
-    # The directory notes the first address that returns from it, and only that may ask the ring.
+    # The directory records the address of the first member that starts from it after the removal.
+    # Only a member at that address may contact the former ring. At any other address the directory
+    # may be a copy, so the member asks only its seeds, but still founds no ring.
     if former and not claim_former_ring(config, address):
-        former = (address,)  # it may be a copy, so it asks only its seeds, but founds no ring
+        former = (address,)
     returning = {"former_ring": former, "replace": member_to_replace(config), "wait": False}
     return returning if former else {}
 
@@ -250,8 +254,9 @@ async def _build_member(
 
 
 async def _open_store(config: NodeConfig, *, in_memory: bool) -> StorageEngine:
-    """If this call is cancelled, the store closes as soon as it is open. It waits for that a
-    moment, because the application may want to open the directory again."""
+    """Open the store on another thread. If this call is cancelled, the store is closed as soon as
+    it is open. The cancellation waits a moment for that, because the application may want to open
+    the directory again."""
     await old_ring.check_directory(config)
     return await in_thread(
         "dynamokv-open",
@@ -310,8 +315,9 @@ def _hint_bytes(config: NodeConfig) -> int:
 
 
 def _follow_space(runtime: MemberRuntime, *, is_new: bool) -> None:
-    """Let the engine say when it is full, and when it has garbage to purge, on any thread. Only a
-    new member fails to start for lack of room: any other has to run, so that it can delete."""
+    """Let the engine report, from any thread, when it is full and when it has garbage to purge.
+    Only a new member fails to start for lack of room. Any other member has to run, so that keys can
+    be deleted."""
     # The engine's threads must not keep a member alive whose handle was dropped.
     reference = weakref.ref(runtime)
     engine = runtime.committer.engine
@@ -345,7 +351,7 @@ def _start_disk_jobs(runtime: MemberRuntime, committer: Committer, config: NodeC
         clock = runtime.state.clock.monotonic
         runtime.snapshots.directory = directory
         if not (has_files(config) or config.shared):
-            return  # It has neither a store nor sockets there, so it loses nothing with it.
+            return  # The member has neither a store nor sockets there that it could lose.
         committer.guard = DirectoryGuard(committer.engine, directory, clock)
         if isinstance(room := runtime.core.state.store.room, VolumeRoom):
             committer.guard.on_check = room.measure
@@ -383,8 +389,8 @@ async def _listen(
 
 
 def compare(config: NodeConfig, topology: RingRecord | None) -> None:
-    """Refuse settings that differ from those that the ring was founded with. A process that
-    attaches may leave them at their defaults."""
+    """Refuse settings that differ from those that the ring was founded with. A process with
+    ``shared="attach"`` may leave them at their defaults."""
     if topology is None:
         return
     for name in ("cluster", *CLUSTER_WIDE):
@@ -400,8 +406,9 @@ def compare(config: NodeConfig, topology: RingRecord | None) -> None:
 
 
 def _own_address(known: boot.Remembered, address: str) -> str:
-    """This member's address, spelled as in the stored topology. That may have an address
-    as it was typed, and the protocol takes another spelling for another address."""
+    """This member's address, spelled as in the stored topology. The topology may have the address
+    as a user once typed it, and the protocol would take a different spelling for a different
+    address."""
     with suppress(ValueError, IndexError):
         if spelled(known.addresses[0]) == address:
             return known.addresses[0]

@@ -4,12 +4,12 @@ Rules:
     - Data in memory gets half of the limit, unless a setting below the limit bounds it. The rest is
       for the application, Python and the requests in flight. Without a bound the kernel would kill
       the process, and the member would never evict.
-    - If the data leaves less than ``AMPLE_BYTES``, all buffers and queues shrink in proportion. The
-      store's helper processes then need less too, because they hold a memtable or the blocks of a
-      stream.
+    - If the data leaves less than ``AMPLE_BYTES`` of the limit, all buffers and queues shrink in
+      proportion. The store's helper processes then need less memory too, because each holds a
+      memtable or the blocks of a stream, and those shrink.
     - The number of reading threads shrinks too, because glibc's ``malloc`` keeps the freed memory
-      of each in an arena of its own. Files in memory never make a read wait, so their member has no
-      such threads.
+      of each thread in a separate arena. A member whose files are in memory has no reading threads,
+      because its reads never wait for a disk.
     - A size that the user has set stays, even if it equals the default.
 """
 
@@ -35,16 +35,18 @@ AMPLE_BYTES: Final = 1024 * MiB
 """Memory for which the defaults are made. Memtables and caches take under a quarter of it."""
 
 SCALE_MIN: Final = 1 / 32
-"""Smaller buffers would save little beside Python itself."""
+"""The smallest factor by which buffers shrink. Smaller buffers would save little, compared with the
+memory of Python itself."""
 
 QUEUE_SCALE_MIN: Final = 1 / 8
-"""The queue of calls still has room for the largest cache entry."""
+"""The smallest factor by which queues shrink. With it, the queue of calls still has room for the
+largest cache entry."""
 
 REQUEST_BYTES_MIN: Final = limits.BATCH_BYTES_MAX + limits.CALLS_AT_ONCE_BYTES
 """With fewer bytes in flight, one large batch would make a member refuse other calls."""
 
 BOUND_BYTES_MIN: Final = 8 * MiB
-"""The least that the settings allow for files."""
+"""The lowest bound on a store's size. The settings allow no lower bound for files either."""
 
 
 class MemoryBudget(NamedTuple):
@@ -74,8 +76,8 @@ def store_bound(config: NodeConfig) -> int | None:
 
 
 def container_bound(config: NodeConfig, what: str) -> Bound | None:
-    """How errors describe a bound that comes from the container's limit. None for that of a
-    setting, which the engine names itself."""
+    """How errors describe a bound that comes from the container's limit. None if the bound comes
+    from a setting, because the engine describes such a bound itself."""
     bound = store_bound(config)
     if bound == (config.memory_bytes_max or config.data_bytes_max):
         return None
@@ -95,7 +97,8 @@ def memory_budget(config: NodeConfig) -> MemoryBudget:
         return max(int(size_bytes * scale), least_bytes) if is_default(size_bytes) else size_bytes
 
     in_flight_bytes = fitted(config.in_flight_bytes_max, REQUEST_BYTES_MIN)
-    # A setting that allows more bytes in flight also needs the credit to send them.
+    # A member may send a peer only so many unanswered bytes, its *credit*. If a setting allows more
+    # bytes in flight, the credit has to grow too.
     credit_bytes = max(int(limits.CREDIT_BYTES * scale), in_flight_bytes // 2, REQUEST_BYTES_MIN)
     return MemoryBudget(
         memtable_bytes=fitted(config.memtable_bytes),

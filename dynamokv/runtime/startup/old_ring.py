@@ -8,8 +8,9 @@ client refuses a ring that is too old. The member starts if none answers, or if 
 ``BASE_LEVEL`` or above.
 
 The operator must be able to run the old release on the directory again. So the default engine's
-store is only peeked at, before it is opened. Any other engine has to be opened to read it, but gets
-no new row. Each directory is checked once, because the member then stores the lifted record.
+store is read for this check before it is opened, without a change to its files. Any other engine
+has to be opened to be read, but no row is written to it. Each directory is checked once, because
+the member then stores the lifted record.
 """
 
 from __future__ import annotations
@@ -35,11 +36,12 @@ from dynamokv.storage.lsm.peek import ClosedStore
 from dynamokv.wire import codec
 
 ANSWER_SECONDS: Final = 2.5
-"""A ring of which no member answers within this time counts as stopped. After 3 s, the client would
-warn that it is not ready."""
+"""A ring of which no member answers within this time counts as stopped. The time is below 3 s,
+after which the client would log a warning that it is not ready."""
 
 _FAULTS: Final = (StorageError, OSError, ValueError, ConversionError)
-"""There is no store yet, or it has a fault, which the rest of the start explains."""
+"""Errors that the check ignores: there is no store yet, or the store has a fault that a later step
+of the start reports."""
 
 
 async def check_directory(config: NodeConfig) -> None:
@@ -66,7 +68,8 @@ def _peers_in(directory: Path) -> list[str]:
     """The addresses of the other members, if the stored record has to be lifted."""
     with suppress(*_FAULTS), closing(RealFiles()) as files:
         store = ClosedStore(files, directory)
-        # A level never falls, so a present record in the tables saves reading the logs twice.
+        # A ring's level never falls. So if the record in the store's table files needs no lift, no
+        # newer one in the logs does, and the logs need not be read.
         if (row := store.flushed(TOPOLOGY_ROW)) and not needs_lift(codec.decode(row)):
             return []
         if (row := store.get(TOPOLOGY_ROW)) and needs_lift(fields := codec.decode(row)):

@@ -42,8 +42,9 @@ def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine
     check_mark(directory, name)
     # If a crash has interrupted the move of a removed member's store to ``removed``, finish it.
     set_aside(config)
-    # The claim refuses another engine's store even without a mark, and ``confirm`` writes the mark.
-    # If the setting is a function, ``name`` is None, and only the open engine shows its class.
+    # ``EngineClaim`` refuses another engine's store even without a mark, and ``confirm`` writes the
+    # mark. If the setting ``engine`` is a function, ``name`` is None, and the engine's class is
+    # known only once it is open.
     claim = EngineClaim(directory, name)
     engine = create_engine(config, directory)
     try:
@@ -79,8 +80,8 @@ def _memory_engine(config: NodeConfig) -> MemoryEngine:
     if (bound := store_bound(config)) is None:
         return MemoryEngine()
     # ``container_bound`` is how errors describe a bound that comes from a container's limit. A full
-    # store still takes a row for which ``grows_only_briefly`` holds, such as a transaction's
-    # intent, whose room returns at its release.
+    # store still accepts a row if ``grows_only_briefly`` is true for it. An example is a
+    # transaction's intent, whose space is freed again when the transaction releases the key.
     return BoundedMemoryEngine(
         bound,
         _is_bookkeeping,

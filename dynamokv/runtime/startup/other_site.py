@@ -1,18 +1,20 @@
 """Refuses a second deployment (*site*) of an application that has the settings of the first.
 
-A staging site with a copy of production's URL would otherwise use production's keys, and replace
-the member of its host as soon as that member stops. Such a process is recognised by its own
-address: a member already serves there, from another data directory.
+A staging site with a copy of production's URL would otherwise use production's keys. It would also
+replace production's member on the same host as soon as that member stops. A process of such a site
+is recognised by its own address: a member already serves there, from another data directory.
 
 Rules:
     - The evidence is a member at that address with the same secret and cluster name. Any other
       program there is an ordinary conflict of ports, which may pass.
-    - A directory of the same path means the same URL, and so the same site: a sidecar without the
-      member's volume, or the container that replaces it.
+    - If that member's directory has the same path as this process's, both have the same URL, and so
+      belong to the same site. This process may then be a sidecar without the member's volume, or a
+      container that replaces the member's.
     - The refusal is noted in the directory, and holds for that cluster and address. Without the
       note, this process would look like that member's replacement once the member has stopped.
-    - A directory that has had a place in the ring is not refused: the other one may be the
-      intruder. A process with the setting ``replace`` is not refused either.
+    - A directory whose member has had a place in the ring is not refused, because the process that
+      now has the address may be the intruder. A process with the setting ``replace`` is not refused
+      either.
     - A command of ``python -m dynamokv`` is refused too, before it becomes a client of the seeds.
       Only ``status`` is allowed.
 """
@@ -55,17 +57,18 @@ ANSWER_SECONDS: Final = 2.0
 """A member on this host answers within this time."""
 
 STATUS_SECONDS: Final = 5.0
+"""How long the ring is asked for the status of the member at this process's address."""
 PAUSE_SECONDS: Final = 0.01
-"""How long the ring is asked for that member's status, and the time between two requests."""
+"""The time between two of those requests."""
 
 
 @asynccontextmanager
 async def check_member(
     config: NodeConfig, own: OwnAddress, *, had_place: bool
 ) -> AsyncIterator[None]:
-    """Enclose the binding of a member's address, while its store is open. Raises ``AddressInUse``
-    if the member belongs to a second site. ``had_place``: its directory is, or was, that of the
-    member at this address."""
+    """A context manager for the code that binds a member's address, while its store is open. Raises
+    ``AddressInUse`` if the member belongs to a second site. ``had_place``: the member's directory
+    is, or was, that of the member at this address."""
     directory = config.data_dir if config.seeds else None
     is_exempt = had_place or config.replace
     if directory and not is_exempt and _is_noted(directory, config, own):
@@ -133,8 +136,8 @@ async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
 
 
 async def _status_at(client: Runtime, address: str) -> Status:
-    """The status of the member at this address, or of any if the ring has none there. A client asks
-    the members in turn, so the request is repeated until that member answers."""
+    """The status of the member at this address, or of any member if the ring lists none there. A
+    client asks the members in turn, so the request is repeated until the right member answers."""
     is_listed = address in addresses_of(client.state.ring.topology).values()
     async with asyncio.timeout(STATUS_SECONDS):
         while True:

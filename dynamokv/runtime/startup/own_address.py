@@ -5,12 +5,13 @@ Rules:
     - A seed that is an address of this machine is this member. Any other machine takes the address
       from which it reaches the seeds. If several addresses qualify, none is guessed.
     - Names and routes may appear after the process has started, so it waits for them.
-    - A member that knows its ring need not wait for them. If no seed resolves, it takes the address
-      that it had, or else the one from which it reaches the other members.
+    - A member that has a stored ring record does not wait for names and routes. If no seed
+      resolves, it takes the address that it had, or else the one from which it reaches the other
+      members.
     - Many systems resolve their own host name to a loopback address, which peers cannot reach.
       The member then listens at all addresses, and advertises the name.
-    - If all seeds have been given with ports, all are on this machine, and one of them runs
-      already, the member is a further one beside them, at a free loopback port.
+    - Suppose that all seeds were given with ports, and all are on this machine. If one of them runs
+      already, this member is an additional member beside them, and takes a free loopback port.
 """
 
 from __future__ import annotations
@@ -93,7 +94,8 @@ def choose(
     resolved: Mapping[str, Sequence[str]], port: int, known: Sequence[str] = ()
 ) -> OwnAddress | None:
     """The address of this member, given the IP addresses and ports that each seed stands for. None
-    if there is none yet. ``port``: of a member that is no seed; 0 for that of the seeds."""
+    if there is none yet. ``port`` is the port to use if this member is no seed; with 0, it uses the
+    port of the seeds."""
     everyone = sorted({address for found in resolved.values() for address in found})
     own = [address for address in everyone if _is_own(address)]
     # All seeds are on this machine, and one runs already: this is a further member.
@@ -108,8 +110,9 @@ def choose(
     if own := [address for address in own if address in (remote or everyone)]:
         return _only(own, "are seeds")
     ports = {port} if port else {split_address(seed)[1] for seed in resolved}
-    # It is no seed. If some seed does not resolve, it takes the address that it had, unless that
-    # has another port: it then ran without these seeds, where they cannot reach it.
+    # This member is no seed. If some seed does not resolve, the member takes the address that it
+    # had, provided that the port is the expected one. A different port shows that it last ran
+    # without these seeds, at an address where they cannot reach it.
     numeric = [address for address in known if address and literal(split_address(address)[0])]
     former = known[0] if known else ""
     is_former_usable = former in numeric and split_address(former)[1] in ports

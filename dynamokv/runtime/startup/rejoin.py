@@ -1,9 +1,14 @@
 """Rejoining: a member that was away for too long has lost its place. It joins again under a new id,
 and the application keeps its handle.
 
-A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``, or if it
-gives way to a rival ring, or its directory is lost. In any other case it stays out, because it was
-removed on purpose, or its place was given to another member.
+A member with a data directory rejoins only in these cases:
+
+- ``remove_after`` or ``leave_on_exit`` is set;
+- it gives way to a rival ring;
+- its directory is lost.
+
+In any other case it stays out, because it was removed on purpose, or its place was given to another
+member.
 """
 
 from __future__ import annotations
@@ -33,15 +38,16 @@ async def rejoin(lost: MemberRuntime, config: NodeConfig, timeout: float) -> Mem
     """Close a member that has lost its place, and join the same ring again. Repeated until it
     succeeds or is cancelled."""
     life = lost.core.life
-    # Giving way to another ring, a lost directory and a departure have their own log lines.
-    # ``successors`` are the addresses of the ring to which it has given way, if any.
+    # A member that has given way to another ring, has lost its directory or has left has logged
+    # that already. ``successors`` are the addresses of the ring to which it has given way, if any.
     if not (life.successors or lost.lost_directory or life.phase is Phase.LEFT):
         log.warning(
             "this member was away for too long, and the ring has removed it: joining again as a "
             "new member"
         )
     others = life.ring_addresses
-    await finish_requests(lost)  # those that it coordinates, so that clients learn their outcome
+    # Finish the requests that the old member coordinates, so that clients learn their outcome.
+    await finish_requests(lost)
     seeds = tuple(dict.fromkeys([*config.seeds, *others]))
     # Without ``expect_members``, it cannot found a ring of its own by mistake. The setting
     # ``replace`` names a lost member whose place to take, which is only for the first start.
@@ -64,7 +70,8 @@ async def _open(config: NodeConfig, timeout: float, hooks: Hooks) -> MemberRunti
 
 
 async def _close(lost: MemberRuntime) -> None:
-    """Close it to the end, even if this is cancelled: the sockets have to be free."""
+    """Close the member completely, even if this call is cancelled, so that its sockets are
+    freed."""
     task = asyncio.create_task(lost.close())
     try:
         await asyncio.shield(task)

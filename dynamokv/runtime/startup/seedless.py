@@ -39,7 +39,8 @@ def may_move(config: NodeConfig) -> bool:
 def stamp(config: NodeConfig, directory: Path) -> None:
     """Note in the directory whether the member serves without seeds. A member calls this after its
     start. A copy of the directory takes the note along, and ``may_move`` finds it there."""
-    with suppress(OSError):  # a member on a full disk has to start, so that it can delete
+    # Errors are ignored, because a member on a full disk has to start, so that keys can be deleted.
+    with suppress(OSError):
         if _has_only_an_address(config):
             os.close(open_private(directory / NO_SEEDS, os.O_WRONLY | os.O_NOFOLLOW))
         elif config.seeds:

@@ -11,12 +11,14 @@ Rules:
       latest such store stays, so that a host which leaves at every shutdown does not fill its disk.
     - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
       the next start finishes what a crash has interrupted.
-    - Of a built-in engine, tuned or not, only its own files move. The files of a custom engine, or
-      of one that a function makes, are unknown. So all move, apart from the member's locks, sockets
-      and key files. The *engine mark*, which names the directory's engine, stays, and is copied.
+    - With a built-in engine, whatever its options, only that engine's files are moved. It is not
+      known which files belong to a custom engine, or to one that a function makes. So there, all
+      files are moved, except for the member's locks, sockets and key files. The *engine mark*, a
+      file that names the directory's engine, stays in place, and is also copied into the folder.
     - A folder with any unknown file is never deleted: that file may be the application's.
-    - The addresses of the ring are kept too. The new member waits for that ring, and asks there as
-      well as at its seeds. After the loss of a directory, the id of the member to replace is kept.
+    - The addresses of the ring are kept in the folder too. The new member waits for that ring, and
+      looks for it at those addresses as well as at its seeds. After the loss of a directory, the
+      folder also has the id of the member to replace.
     - The first start after the move notes its own address, and only a member at that address may
       use the ring's addresses. At any other address, the directory may be a copy.
 """
@@ -42,8 +44,9 @@ from dynamokv.storage.lsm.file_names import DAMAGED, UNNUMBERED, is_ours
 
 REMOVED: Final = "removed"
 UNFINISHED: Final = "removed.tmp"
-# Files in such a folder. ``ADDRESSES`` lists those of the ring, ``HOME`` has the address of the
-# first start afterwards, and ``REPLACES`` the id of the member to replace. The other two are empty.
+# Files in a folder of set-aside data. ``ADDRESSES`` lists the addresses of the ring. ``HOME`` has
+# the address of the first start after the move, and ``REPLACES`` the id of the member to replace.
+# ``HANDED_OVER`` and ``KEEP`` are empty.
 ADDRESSES: Final = "ADDRESSES"
 HANDED_OVER: Final = "HANDED_OVER"
 HOME: Final = "HOME"
@@ -51,7 +54,7 @@ KEEP: Final = "KEEP"
 REPLACES: Final = "REPLACES"
 
 _OF_FOLDER: Final = re.compile(r"(ADDRESSES|HANDED_OVER|HOME|ENGINE|LOCK)(\.tmp)?")
-"""What a folder that was handed over has beside its store."""
+"""The files, apart from the store's, in the folder of a member that has handed its data over."""
 
 _OF_ROCKSDB: Final = re.compile(
     r"CURRENT|IDENTITY|(FORGOT|SYNCED)(\.tmp)?|LOG(\.old\.\d+)?|rocksdict-config\.json"
@@ -96,7 +99,8 @@ def former_ring(config: NodeConfig) -> list[str]:
 
 
 def claim_former_ring(config: NodeConfig, address: str) -> bool:
-    """Whether a member at this address may ask its former ring. The first address is noted."""
+    """Whether a member at this address may contact its former ring. The first call records its
+    address, and later calls accept only that address."""
     assert config.data_dir is not None
     if home := _noted(config, HOME):
         return home == address
@@ -127,7 +131,7 @@ def _noted(config: NodeConfig, name: str) -> str:
 
 
 def forget_replacement(config: NodeConfig) -> bool:
-    """Let the next start replace no member. Returns whether it would have."""
+    """Let the next start replace no member. Returns whether a member to replace was recorded."""
     if config.data_dir is not None:
         with suppress(OSError):
             (config.data_dir / REMOVED / REPLACES).unlink()
