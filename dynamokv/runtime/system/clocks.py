@@ -10,7 +10,7 @@ from time import thread_time, time_ns
 from dynamokv.util.real_time import monotonic
 from dynamokv.util.system import resource
 
-# Identities are made from it, so it has to be unpredictable.
+# The ids of members are made from this source, so it has to be unpredictable.
 _SYSTEM = random.SystemRandom()
 
 
@@ -23,7 +23,8 @@ class SystemClock:
         return now_ms if now_ms > 0 else 0
 
     monotonic = staticmethod(monotonic)
-    """Seconds that never go back. The bare function, because each call reads it several times."""
+    """Seconds that never go back. This is the plain function, without a wrapper, because each
+    request reads the clock several times."""
 
     def blocked_timer(self) -> Callable[[], float]:
         """A new timer, whose seconds pass only while the calling thread is blocked."""
@@ -31,9 +32,9 @@ class SystemClock:
 
 
 class _BlockedTimer:
-    """Counts the seconds for which the calling thread was blocked, as by a disk. That is its time
-    off the CPU, less the waits for a free CPU. Those are estimated by the share of preemptions
-    among its context switches."""
+    """Counts the seconds for which the calling thread was blocked, as by a disk. That is the
+    thread's time off the CPU, minus the time for which it waited for a free CPU. The time of those
+    waits is estimated from the share of preemptions among the thread's context switches."""
 
     def __init__(self) -> None:
         self._seconds = self._off_cpu = 0.0

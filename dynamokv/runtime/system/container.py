@@ -1,11 +1,13 @@
 """The memory limit of this process's container: that of its control group (cgroup) on Linux.
 
-The kernel kills a process at that limit, and no allocation fails before. Neither the size of the
-machine's memory nor that of ``/dev/shm`` shows it, although files in memory count towards it.
+The kernel kills a process at that limit, without first making an allocation fail. The limit cannot
+be seen in the size of the machine's memory or of ``/dev/shm``, although files in memory count
+towards it.
 
 Rules:
-    - The lowest limit of the group and of all visible groups above it counts, in versions 1 and 2.
-    - What cannot be read is no limit.
+    - The limit is the lowest of those of the process's group and of all visible groups above it.
+      Both cgroup v1 and v2 are read.
+    - A file that cannot be read counts as no limit.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from dynamokv.util.classes import NamedTuple
 PROC = Path("/proc/self")
 
 UNLIMITED_BYTES: Final = 1 << 60
-"""Version 1 shows no limit as a number near 2**63."""
+"""cgroup v1 shows the absence of a limit as a number near 2**63."""
 
 
 class _Mount(NamedTuple):
@@ -52,7 +54,7 @@ def is_in_memory(directory: Path) -> bool:
     """Whether the files of this directory take memory, and no disk."""
     path = Path(os.path.realpath(directory))
     above = [mount for mount in _mounts() if path.is_relative_to(mount.point)]
-    # The last of equal mount points hides the others.
+    # If several file systems are mounted at one point, the last hides the others.
     nearest = max(reversed(above), key=lambda mount: len(mount.point), default=None)
     return nearest is not None and nearest.kind in ("tmpfs", "ramfs")
 

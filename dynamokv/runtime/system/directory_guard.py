@@ -4,8 +4,9 @@ Writes to its open files would still succeed, but the next start would not find 
 Rules:
     - The directory is lost if a path of the store leads to no file, or to another one than before.
       Any other error may be temporary, and proves nothing.
-    - A batch begins only if the paths were checked within ``TRUST_SECONDS``. A check for each batch
-      would cost every write further waits for the GIL.
+    - A batch of writes begins only if the paths were checked within the last ``TRUST_SECONDS``.
+      They are not checked for each batch, because each check releases the GIL, and every write
+      would have to wait to get it back.
     - The loss is final, and stops flushes and compactions too. These open and delete files by their
       paths, which may lead to the files of another store by now.
 """
@@ -40,7 +41,8 @@ class DirectoryGuard:
     """Watches the directory of a store that has just been opened.
 
     Args:
-        identify: what tells the file at a path from all others; None or ``OSError`` without one.
+        identify: returns a value that distinguishes the file at a path from all other files. If
+            there is no such file, it returns None or raises ``OSError``.
 
     Attributes:
         loss: why the directory is not the store's any more; empty while it is.
@@ -63,34 +65,38 @@ class DirectoryGuard:
         self._known: dict[Path, object] = {}
         self._trusted_until = -inf
         if self._built_in is None:
-            # The files of a custom engine come and go, but the mark stays, as do most locks.
+            # The files of a custom engine come and go. So watch what stays: the directory, the file
+            # that names its engine, and the lock file that most engines have.
             for path in (directory, directory / LOCK_NAME, directory / ENGINE_MARK):
                 with suppress(OSError):
                     self._known[path] = identify(path)
         self.check()
 
     def check(self) -> str:
-        """Returns ``loss``, as of ``TRUST_SECONDS`` ago or later."""
+        """Check the paths, unless that was done within ``TRUST_SECONDS``. Returns ``loss``."""
         if not self.loss and (now := self._clock()) >= self._trusted_until:
             self._trusted_until = now + TRUST_SECONDS
             self.on_check()
             paths = self._paths()
             self._known = {path: self._known[path] for path in paths if path in self._known}
-            # Asked twice, because the store itself may just have replaced the file.
+            # A path that seems lost is looked up in ``_paths`` again, because the store itself may
+            # just have replaced that file.
             if any(self._is_lost(path) and path in self._paths() for path in paths):
                 self._fence()
         return self.loss
 
     def probe(self) -> None:
-        """``check``, and block for as long as the file system is frozen. To remove a name that does
-        not exist waits like a write, but leaves an idle disk alone."""
+        """Run ``check``, and then block for as long as the file system is frozen. For that, it
+        tries to remove a name that does not exist. On a frozen file system this waits like a write,
+        but it causes no write on an idle disk."""
         if not self.check():
             with suppress(OSError):
                 (self.directory / _NO_SUCH_NAME).rmdir()
 
     def is_back(self) -> bool:
-        """Whether the very files of a lost store are at their paths again. A single known path is
-        no proof: it is a directory, whose inode a new one may get."""
+        """Whether the very files of a lost store are at their paths again. If only one path is
+        known, that proves nothing: the path is then a directory, and a new directory may get the
+        same inode."""
         with suppress(OSError):
             return len(self._known) > 1 and all(
                 self._identify(path) == known for path, known in self._known.items()

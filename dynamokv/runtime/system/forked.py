@@ -5,9 +5,9 @@ a port stays bound, even if the parent has closed them or was killed. Peers also
 the connections of a dead parent are broken.
 
 Rules:
-    - Each copy is replaced by ``/dev/null`` right after the fork. It is not closed, because objects
-      of the parent that know its number would later close a file that the application has opened
-      under it.
+    - Each copy is replaced by ``/dev/null`` right after the fork. If it were closed, its number
+      could be reused for a file of the application. An inherited object that still has that number
+      would later close the application's file.
     - libzmq does not list its descriptors, and a store may be opening a file at that moment. So all
       descriptors are checked: sockets are recognised by their addresses, files by their paths.
     - Only the copies are dropped. Nothing is unlocked, shut down or removed from an epoll set,
@@ -71,7 +71,7 @@ def _drop_copies() -> None:
             if ours:
                 os.dup2(null, descriptor, inheritable=False)
     os.close(null)
-    # From now on they list only what this process opens itself.
+    # From now on these sets list only what the child opens itself.
     _transports.clear()
     stores.clear()
     locks.clear()
@@ -80,7 +80,8 @@ def _drop_copies() -> None:
 def _stores() -> set[str]:
     """The data directories of this process's open stores. A client has not loaded the store's
     module, and must not load it here."""
-    # No import statement: a thread of the parent may hold the import lock, and no thread frees it.
+    # Not an import statement: a thread of the parent may have held the import lock at the fork, and
+    # nothing would release it in the child.
     files = sys.modules.get("dynamokv.storage.files")
     return getattr(files, "locked_directories", None) or set()
 
@@ -110,8 +111,9 @@ def _is_of_a_transport(
 
 @contextlib.contextmanager
 def _borrowed(descriptor: int) -> Iterator[_socket.socket]:
-    """A socket object that leaves its descriptor open and unchanged. Under a default timeout,
-    Python would make the socket non-blocking, and so in the parent too."""
+    """A socket object that leaves its descriptor open and unchanged. If a default timeout is set,
+    Python makes each new socket object non-blocking, which would affect the parent's socket too. So
+    the default timeout is switched off while the object is made."""
     timeout = _socket.getdefaulttimeout()
     _socket.setdefaulttimeout(None)
     try:

@@ -7,7 +7,8 @@ versions, clock ceilings, collection horizons and ballots. The core never sees s
 Rules:
     - A time is impossible if a timestamp cannot hold it.
     - A jump of over a year ahead is impossible too, if the ring has members in other processes.
-      They would refuse this member's writes until that date. Members of one process jump together.
+      Those members would refuse this member's writes until that date. If all members are in one
+      process, their clocks jump together, so the jump is accepted.
     - During a holdover, writes of applications are refused, because their expiry times would not
       match the caller's clock.
 """
@@ -37,7 +38,7 @@ class MemberClock(SystemClock):
     """``ports.Clock`` of one member. Any thread may read it.
 
     Raises:
-        ConfigError: the time is impossible already, so there is none to continue from.
+        ConfigError: the system's time is impossible already, so there is no time to continue from.
     """
 
     # By node id, the clocks of all members in this process.
@@ -92,7 +93,8 @@ class MemberClock(SystemClock):
             self._checked: tuple[int, float] = now_ms, self.monotonic()
             self._highest_ms = max(self._highest_ms, now_ms)
             return ""
-        # Years differ in length, so the first of January may come a day before the mean.
+        # ``YEAR_MS`` is a mean, so a real year may begin a day earlier. Add about two days to allow
+        # for that.
         year = 1970 + (now_ms + YEAR_MS // 200) // YEAR_MS
         return f"the member's clock shows about the year {year}, and {why}"
 

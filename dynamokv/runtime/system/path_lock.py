@@ -1,12 +1,14 @@
-"""A lock on the path of a data directory. The lock inside a directory goes wherever the directory
-goes, so a second member could start at the same path while the first still serves.
+"""A lock on the path of a data directory. The lock file inside a directory is moved or deleted with
+that directory. Without a lock on the path, a second member could then start at the same path while
+the first still serves.
 
 Rules:
     - Each path is hashed to one byte of a single file in the user's private folder, and that byte
       is locked. So locks leave no files behind. The kernel releases the lock however the process
       ends (an open file description lock of Linux).
-    - The same path in another mount namespace gets another lock: containers may share ``/dev/shm``.
-    - Where this lock cannot be had, the member starts with the lock of its directory alone.
+    - The same path in another mount namespace gets another byte. Two containers may share
+      ``/dev/shm``, where the file is, and yet have different directories at the same path.
+    - Where this lock is not available, the member starts with only the lock inside its directory.
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ class PathLock:
 
 
 def is_path_locked(directory: Path) -> bool:
-    """Whether a member is known to run that has opened this real path."""
+    """Whether a running member is known to have opened a directory at this real path."""
     with suppress(OSError, ConfigError), os.fdopen(_open(directory), "rb", 0) as file:
         found = fcntl.fcntl(file, _F_OFD_GETLK, _byte_of(directory))
         lock_type, *_ = _FLOCK.unpack(found)

@@ -1,13 +1,15 @@
 """Python's switch interval, lowered while handles are open.
 
 A thread that wants the GIL waits one switch interval before it asks the running thread to let go.
-A call pays that at every wake-up of the event loop, in its own process and in its peers.
+A call waits like that each time an event loop wakes up for it, in its own process and in those of
+its peers.
 
 Rules:
     - The interval belongs to the whole process. It is the shortest of the application's own value
       and the settings of all open handles, so it is never raised.
-    - A value that this module did not set is the application's. It stays until the next handle
-      opens or closes, and it is the one that is restored.
+    - If the interval has a value that this module did not set, the application has set it. That
+      value stays until the next handle opens or closes, and is restored when the last handle
+      closes.
     - A forked child has no open handle, so it gets the application's value.
     - Values are whole microseconds, as in the interpreter. In seconds, a value that is read and set
       again could lose a microsecond by rounding.
@@ -22,7 +24,8 @@ from dynamokv.util import forks
 
 _lock = RLock()
 _wanted: dict[int, int] = {}
-"""The setting of each open handle, by its ``id``, so that a dropped handle can be collected."""
+"""The setting of each open handle. The key is the handle's ``id``, so that this table does not keep
+a dropped handle alive."""
 
 _of_application = 0
 _last_set: int | None = None

@@ -4,8 +4,8 @@
 when a member that was left open closes. And the application's ``asyncio.run`` would wait for the
 pool as long as a disk is stuck. So each job gets a daemon thread of its own.
 
-A thread cannot be cancelled. If the caller is, the job may still open a store that nobody would
-close. So the caller passes a function that cleans up such a result.
+A thread cannot be cancelled. So if the caller is cancelled, the job may still open a store that
+nobody would close. The caller therefore passes a function that cleans up such a result.
 """
 
 from __future__ import annotations

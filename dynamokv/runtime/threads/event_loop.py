@@ -1,9 +1,9 @@
 """The event loop of the blocking API, which releases the GIL only when it has nothing to do.
 
-While a thread of the application computes, each release costs up to a switch interval, until the
-GIL comes back. asyncio's loop releases it in every *round* (one look for events, and the callbacks
-that are then ready), even if callbacks are waiting. A call from another thread costs three more
-releases: to write to the loop's self-pipe, and to drain it.
+While a thread of the application computes, a loop that releases the GIL waits up to a switch
+interval to get it back. asyncio's loop releases the GIL in every *round* (one look for events, and
+the callbacks that are then ready), even if callbacks are waiting. A call from another thread costs
+three more releases, for writing to the loop's self-pipe and draining it.
 
 ``_Loop`` avoids that by using these private parts of asyncio:
 
@@ -22,12 +22,13 @@ Rules:
       an event, and it never has to be read.
     - A loop that always has work is like any thread that computes: Python takes the GIL from it
       after the switch interval.
-    - While only a reader is due, the loop calls it without asyncio's round, whose code would have
-      to be fetched into the CPU's caches at each wake-up.
+    - If the only thing to do is to call the reader of one descriptor, the loop calls it directly,
+      without asyncio's round. The code of that round would have to be fetched into the CPU's caches
+      at each wake-up.
     - The loop's thread can do a short blocking job between two rounds, which saves two thread
       switches. If the job takes long after all, another thread stands in and runs the loop.
-    - Without epoll, ``ctypes`` or a GIL, and on an unknown version of Python, the loop is asyncio's
-      own. ``python -m benchmarks stdlib`` compares the two.
+    - asyncio's own loop is used if epoll, ``ctypes`` or the GIL is missing, or if the version of
+      Python is unknown. ``python -m benchmarks stdlib`` compares the two loops.
 """
 
 from __future__ import annotations
@@ -74,11 +75,12 @@ class MayBlock(Protocol):
     """A loop whose thread belongs to this library, and may wait for the disk."""
 
     job: Callable[[], asyncio.Handle] | None
-    """Set it, while it is ``None``, to have the loop's thread run it after this round. It must not
-    raise, and returns the callback that runs on the loop afterwards."""
+    """A function that the loop's thread runs after this round. Set this attribute only while it is
+    ``None``. The function must not raise, and returns a callback that then runs on the loop."""
 
     def stand_in(self, job: object) -> None:
-        """If the loop's thread is in this job, run the loop on the calling thread until it ends."""
+        """If the loop's thread is busy with this job, run the loop on the calling thread until the
+        job ends."""
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
@@ -96,7 +98,7 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 
 def _wake(waker: socket) -> None:
-    """Wake an asyncio loop. Its own method swallows each ``OSError``, and so also a
+    """Wake an asyncio loop. asyncio's own method for that swallows each ``OSError``, and so also a
     ``TimeoutError`` that a signal handler raises meanwhile."""
     with ignoring(OSError):
         waker.send(b"\0")
@@ -119,7 +121,8 @@ if sys.platform == "linux" and KEEPS_GIL:
     import ctypes
 
     _IS_X86: Final = os.uname().machine.endswith(("86", "86_64"))
-    """Only the family counts: under ``setarch``, the word size is not that of this process."""
+    """Whether the CPU is of the x86 family. The word size in the machine's name is ignored, because
+    under ``setarch`` it need not be that of this process."""
 
     _EVENT: Final = Struct("=Ii4x" if _IS_X86 else "@I0Qi0Q")
     """``struct epoll_event``: the events, and a union with the descriptor. x86 packs it."""
@@ -139,8 +142,9 @@ if sys.platform == "linux" and KEEPS_GIL:
         def __init__(self) -> None:
             super().__init__()
             self._events = ctypes.create_string_buffer(EVENTS_MAX * _EVENT.size)
-            # A C integer is read within the call that uses it, under the GIL. So ``wake`` never
-            # writes to a descriptor that ``close`` has given up meanwhile.
+            # The descriptor is kept in a C integer, whose value is read inside the C call, with the
+            # GIL held. So ``wake`` never writes to a descriptor that ``close`` has closed
+            # meanwhile.
             self._wakeup = ctypes.c_int(-1)
             try:
                 self._epoll = self._selector
@@ -172,7 +176,7 @@ if sys.platform == "linux" and KEEPS_GIL:
             ready = []
             for descriptor, flags in self.poll(timeout):
                 if key := self._keys.get(descriptor):
-                    # An error or a hang-up counts as both, as in ``selectors``.
+                    # An error or a hang-up counts as readable and writable, as in ``selectors``.
                     reads = selectors.EVENT_READ if flags & _NOT_WRITE else 0
                     writes = selectors.EVENT_WRITE if flags & _NOT_READ else 0
                     ready.append((key, (reads | writes) & key.events))
@@ -186,7 +190,8 @@ if sys.platform == "linux" and KEEPS_GIL:
             super().close()
 
     class _Loop(asyncio.SelectorEventLoop):
-        """``MayBlock``, on asyncio's private queues of callbacks and timers."""
+        """An event loop that implements ``MayBlock``. It uses asyncio's private queues of callbacks
+        and timers."""
 
         _ready: deque[asyncio.Handle]
         _scheduled: list[Any]

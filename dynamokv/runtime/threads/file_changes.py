@@ -1,7 +1,8 @@
 """Small changes of files that an event loop makes, such as deleting a socket's file.
 
-On a frozen file system such a call never returns. So it runs in a thread, for which the loop waits
-only for a moment. On a working disk, the change has been made by then.
+On a frozen file system, a system call that changes a file never returns. So the change runs in a
+thread, for which the loop waits only for a moment. On a working disk, the change has been made by
+then.
 """
 
 from __future__ import annotations
@@ -28,7 +29,9 @@ class FileChanges:
         self._is_busy = False
 
     def make(self, change: Callable[[], object]) -> None:
-        """While an earlier change hangs, this returns at once, and the latest one follows it."""
+        """Make a change on a thread, and wait briefly for it. While an earlier change hangs, this
+        returns at once. Of the changes that are passed meanwhile, only the latest is made
+        afterwards."""
         with self._lock:
             self._next = change
             if self._is_busy:

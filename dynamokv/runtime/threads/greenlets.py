@@ -22,8 +22,9 @@ from dynamokv.runtime.threads import event_loop
 from dynamokv.util import forks
 
 _other_loop: dict[Any, tuple[asyncio.AbstractEventLoop | None, asyncio.Task[Any] | None]] = {}
-"""For each greenlet with a loop of ours, the running loop and task to set at its next switch: its
-own when it resumes, and the application's (usually None) when it pauses."""
+"""For each greenlet that runs one of our loops, the running loop and task to set at its next
+switch. While the greenlet is paused, these are its own. While it runs, they are the application's
+(usually None)."""
 
 _selectors: WeakSet[selectors.BaseSelector] = WeakSet()
 """The selectors of the loops that run in greenlets."""
@@ -45,7 +46,9 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 @cache
 def _swap_loops_at_switches(_hub: object) -> None:
-    """Install a trace function, once for each real thread, which has one hub."""
+    """Install a trace function that swaps the loops at each switch of greenlets. Each real thread
+    has one *hub*, the greenlet that schedules the others. Caching by the hub therefore installs the
+    function once per thread."""
 
     def trace(event: str, origin_and_target: tuple[Any, Any]) -> None:
         for side in origin_and_target:
@@ -80,8 +83,9 @@ def _forget_parent() -> None:
 
 
 def is_beside(loop: asyncio.AbstractEventLoop) -> bool:
-    """Whether the caller is another greenlet than that of the application's loop. asyncio reports
-    that loop as running there too, but the caller may wait for it like another thread."""
+    """Whether the application's loop runs in a different greenlet from the caller. asyncio reports
+    that loop as running in the caller's greenlet too, but the caller may block on it as another
+    thread could."""
     caller = threading.get_ident()  # of the greenlet
     return is_patched() and getattr(loop, "_thread_id", caller) != caller
 

@@ -11,12 +11,12 @@ Rules:
       calls reach the loop only through ``call_soon_threadsafe``, which is reentrant, and each
       waiting thread makes a lock of its own.
     - A callback that is posted before the loop ends still runs. A later one is refused with
-      ``ClosedError``. To decide this without a lock, each side first publishes its own step and
-      then checks the other side's.
+      ``ClosedError``. This is decided without a lock. A caller first posts its callback, and then
+      checks ``_ended``. The loop first sets ``_ended``, and then runs the remaining callbacks.
     - ``raise_interrupt`` raises a caught error again if it has come from a signal handler, so that
       it is not taken for a failure of the guarded code.
-    - The loop is made on its own thread, where no signal handler runs. Ctrl-C in asyncio's
-      constructor leaves half a loop behind, which cannot be closed.
+    - The loop is made on its own thread, where no signal handler runs. On the main thread, Ctrl-C
+      in asyncio's constructor would leave half a loop behind, which cannot be closed.
 """
 
 from __future__ import annotations
@@ -148,8 +148,8 @@ class LoopThread:
 
     def post(self, callback: Callable[..., object], *arguments: Any) -> None:
         """Schedule a callback on the loop. Raises ``ClosedError`` if the loop is ending. The
-        callback may still have run then, which makes no difference, because everything is closed by
-        then."""
+        callback may have run despite that error. This does no harm, because everything is closed by
+        that time."""
         try:
             self.loop.call_soon_threadsafe(callback, *arguments, context=Context())
         except RuntimeError as error:  # the loop is closed
@@ -187,8 +187,8 @@ class LoopThread:
         patient: Callable[[], bool] = lambda: False,
     ) -> None:
         """Run a last coroutine on the loop, cancel all other tasks, and end the thread. Every
-        caller waits for that, for at most ``CLOSE_SECONDS_MAX`` unless it is ``patient`` by then.
-        On a thread of this library the call returns at once."""
+        caller waits for that. After ``CLOSE_SECONDS_MAX``, the wait goes on only if ``patient()``
+        returns true. On a thread of this library the call returns at once."""
         with contextlib.suppress(ClosedError):  # it ends already
             self.post(self._finish, last)
         if on_own_thread():
@@ -235,9 +235,9 @@ class LoopThread:
         if threading.get_ident() == self._thread.ident:
             self.loop.stop()
             return
-        # To save a thread switch, the loop's thread may do a short write to the disk itself. If
-        # that takes long, another thread runs the loop meanwhile, which is the case here. A stuck
-        # disk may never let ``_run`` clean up, so that is done now.
+        # This is not the loop's own thread. That thread may do a short write to the disk itself,
+        # and if the write takes long, another thread runs the loop meanwhile. If the disk is stuck,
+        # the loop's own thread may never return to clean up in ``_run``, so clean up here.
         cancelled = self._cancel_tasks()
         cancelled.add_done_callback(lambda _: self.loop.stop())
         cancelled.add_done_callback(lambda _: self._release_end_waiters())

@@ -1,9 +1,9 @@
 """Timers on the event loop: one for the deadlines of the core, and periodic background jobs.
 
 Rules:
-    - ``DeadlineTimer`` keeps a late deadline armed while an earlier one is pending. Most requests
-      are answered within milliseconds. Otherwise each of them would cancel and re-arm the timer of
-      the next background job, which costs as much as a message.
+    - ``DeadlineTimer`` does not cancel the timer of a late deadline when an earlier deadline is
+      added. Otherwise each request, though most are answered within milliseconds, would cancel and
+      set again the timer of the next background job. That costs as much as handling a message.
     - A ``Background`` job that raises is logged, and runs again at its next turn.
       ``healthy`` is False while the last run of any job has failed.
     - Periodic jobs run at the multiples of their intervals, so that they share their wake-ups.
@@ -25,12 +25,13 @@ FINEST_SECONDS = 0.002
 """Resolution: closer deadlines share one call."""
 
 APART_SECONDS = 0.05
-"""Timers that are closer than this replace each other, so that there are few."""
+"""If a new deadline is less than this before the earliest timer, it replaces that timer, so that
+few timers are pending."""
 
 
 class DeadlineTimer:
     """Calls ``on_due`` at the earliest time that was requested since its last call, or up to
-    ``FINEST_SECONDS`` later. It may also call when no requested time is left."""
+    ``FINEST_SECONDS`` later. It may also call ``on_due`` when nothing is due any more."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_due: Callable[[], None]) -> None:
         self._loop = loop
@@ -66,7 +67,8 @@ log = get_logger("dynamokv.runtime")
 LAG_PROBE_SECONDS = 0.5
 
 LAG_PROBES_KEPT = 120
-"""The probes of one minute. A scrape that saw only the last probe would miss most short blocks."""
+"""The number of probes in one minute. If the metrics showed only the last probe, they would miss
+most of the short times for which the loop is blocked."""
 
 
 class Background:
@@ -91,8 +93,8 @@ class Background:
     def every(
         self, name: str, seconds: float, job: Callable[[], None], *, exact: bool = False
     ) -> None:
-        """Run a job at the multiples of ``seconds``, but at least half of that after its last run.
-        ``exact``: run it each time ``seconds`` after its last run ended."""
+        """Run a job at the multiples of ``seconds``, but no sooner than half an interval after its
+        last run. With ``exact``, each run begins ``seconds`` after the end of the last one."""
         self.intervals[name] = seconds
         if exact:
             self._exact.add(name)

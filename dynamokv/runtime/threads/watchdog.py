@@ -1,12 +1,16 @@
 """A pause detector: it tells a process that was frozen from one whose event loop was only busy.
 
-Both make the loop's timers late. But beside a busy loop, libzmq's thread answers heartbeats, so the
-connections stay open. So a thread reads the clock too, as in Hadoop's ``JvmPauseMonitor``.
+Both make the loop's timers late. But while the loop is only busy, libzmq's thread still answers
+heartbeats, so the connections stay open. To tell the cases apart, a separate thread reads the clock
+at intervals, as in Hadoop's ``JvmPauseMonitor``. A long gap between its readings shows that the
+whole process stood still.
 
 Rules:
     - The loop may run before the thread after a freeze, so ``was_frozen`` also reads the clock.
-    - CPU time is no part of a pause, because code that holds the GIL stops the thread as well.
-    - A loop on a thread of this library runs no application, so it needs no second thread.
+    - Time in which the process used the CPU does not count as a pause, because code that holds the
+      GIL stops the watchdog's thread as well.
+    - A loop on a thread of this library runs no code of the application that could keep it busy, so
+      it needs no watchdog thread.
     - If no thread can be started, a blocked loop counts as frozen.
 """
 

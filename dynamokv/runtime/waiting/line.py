@@ -5,14 +5,14 @@ until later either. If ``put(k, 1)`` waits for room in the store and ``put(k, 2)
 ends up with 1. So all waiting messages are in one line, which keeps their order.
 
 Each reason to wait is a ``WaitCondition``, which only says whether a message may go. The line owns
-order, timeouts and cancellation. To the core, a message has only spent longer in the network. This
-module does no I/O, so the simulator runs it too.
+order, timeouts and cancellation. To the core, a message that has waited looks as if it had spent
+longer in the network. This module does no I/O, so the simulator runs it too.
 
 A message enters in one of three ways:
 
-- ``holds``: before its step, because it has to stay behind another, or its rows are *cold* (only on
-  the disk).
-- ``on_miss``: its step has met a cold row.
+- ``holds``: before the core sees the message, because it has to stay behind another, or its rows
+  are *cold* (only on the disk).
+- ``on_miss``: the core has met a cold row while it handled the message (in the message's *step*).
 - ``_on_defer``: the core has returned a ``Defer`` effect, for lack of memory or room.
 
 Whenever a wait may be over, its message becomes a *candidate*. ``_deliver_due`` passes each
@@ -22,13 +22,14 @@ Rules:
     - The puts and deletes of one key reach the core in their order of arrival. Each keeps its place
       until the core has taken it, whatever it waits for meanwhile. Atomic writes need no place,
       because their caller sends one at a time.
-    - A message that waits for the disk also holds up all others for its rows, except that a read of
-      cached rows overtakes other reads. A message that is held up in this way holds up the others
-      for its own rows in turn, unless it is a later put.
+    - A message that waits for the disk also holds up all later messages for the same rows. The
+      exception is that a read of cached rows may overtake a waiting read. A message that is held up
+      in this way in turn holds up later messages for its own rows. But a put that only waits behind
+      an earlier put of its key holds up no reads.
     - A *barrier* is a write whose answer shows that all earlier writes are durable, so it stays
       behind all of them. Some other messages refer only to their own sender's earlier writes: lease
-      grants, the rounds of tombstone collection, and the marks that detect a stale disk. They stay
-      behind that sender's writes that wait for the disk.
+      grants, the rounds of tombstone collection, and the marks that detect a stale disk. Such a
+      message stays behind those writes of its sender that wait for the disk.
     - Waiting counts towards a request's timeout, and is bounded in bytes. A request that is refused
       or cancelled here has had no effect.
 """
@@ -57,19 +58,19 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import Trait, code_if_applied, having, is_repeated_write
 
 FOR_DISK_BYTES_MAX: Final = 16 * MiB
-"""The memory of all messages that wait for the disk. The other messages of peers may take
-``in_flight_bytes_max``."""
+"""The most memory that all messages which wait for the disk may take. Messages of peers that wait
+for anything else have a separate limit, ``in_flight_bytes_max``."""
 ENTRY_BYTES: Final = 512
 """The memory that the line needs for each message, and for each of its keys."""
 
 WAITING_SHARE: Final = 0.8
-"""The share of its timeout for which a message may wait. A write that began later might time out,
-and its outcome be unknown."""
+"""The share of its timeout for which a message may wait. A write that began later than that might
+time out while it runs, and its caller would not know whether it was applied."""
 
 POLL_SECONDS: Final = 0.005
+"""Interval of the checks whether a message that the core has deferred may go."""
 SWEEP_SECONDS: Final = 0.05
-"""How often the messages that the core has deferred are asked whether they may go, and how often
-all messages are checked for timeouts."""
+"""Interval at which all waiting messages are checked for timeouts."""
 
 _FOR_DISK: Final = Refusal(
     "overloaded_waiting", "too many requests have waited too long for this member's disk"
@@ -92,11 +93,13 @@ class WaitingMessage:
 
     Attributes:
         number: its position in the order of arrival.
-        peer, ticket: its sender. That is ``LOCAL`` for a call of this process, which has a ticket.
-        event: makes the event that repeats it; ``None`` if the rate limits have yet to see it.
+        peer, ticket: its sender. For a call of this process, ``peer`` is ``LOCAL``, and ``ticket``
+            identifies the call.
+        event: makes the event by which the message is given to the core again. It is ``None`` if
+            the message has not passed the rate limits yet.
         keys: the keys of the rows that it reads or writes.
         names: the application's keys, if it is a put or a delete.
-        writes: later messages about its rows have to stay behind it.
+        writes: whether later messages about its rows have to stay behind it.
         waits: all conditions for which it has waited. It still waits for the last one.
         resources: what the last condition is short of, if the core has deferred the message.
         missed: the cold rows at which its attempts have ended.
@@ -122,8 +125,8 @@ class WaitingMessage:
     @property
     def charged_bytes(self) -> int:
         """The bytes that count against the line's bounds. A call of this process counts only while
-        it waits for the disk: otherwise it waits in place of its caller, and takes no further
-        memory."""
+        it waits for the disk. During any other wait it takes no extra memory, because its caller
+        would have to keep it otherwise."""
         return self.size_bytes if self.is_cold or self.peer != e.LOCAL else 0
 
 
@@ -134,7 +137,7 @@ class ColdRows(Protocol):
         """Raise ``WouldBlock`` unless the rows of a message are in memory."""
 
     def fetch(self, waiter: WaitingMessage, miss: WouldBlock) -> e.WaitCondition:
-        """The wait for a cold row."""
+        """Return the condition under which a message waits until a cold row has been read."""
 
     def on_tick(self) -> None: ...
 
@@ -150,7 +153,8 @@ class _Queues(dict[Hashable, OrderedDict[int, None]]):
         return all(next(iter(self[key])) == number for key in keys)
 
     def leave(self, number: int, keys: Sequence[Hashable]) -> list[int]:
-        """Returns the numbers that are first in these queues now."""
+        """Take a message out of the queues of these keys. Returns the numbers that are first in
+        those queues now."""
         for key in keys:
             del self[key][number]
             if not self[key]:
@@ -165,7 +169,7 @@ class WaitingLine:
         later: runs an action after this many seconds, and then ends the executor's round.
 
     Attributes:
-        waiters: by their numbers, in ascending order.
+        waiters: the waiting messages by their numbers, in ascending order.
         disk: fetches cold rows. ``ColdReadGate`` sets it, in a member that can have any.
     """
 
@@ -202,8 +206,9 @@ class WaitingLine:
     # --- arrival ----------------------------------------------------------------------------------
 
     def holds(self, peer: bytes, ticket: int, message: Any, event: Again | None = None) -> bool:
-        """Whether the core must not get this message now. If so, it is delivered or refused from
-        here. ``ticket`` counts only for a request of this process."""
+        """Whether the core must not get this message now. If so, the line has taken charge of the
+        message, and will deliver or refuse it. ``ticket`` matters only for a request of this
+        process."""
         # ``ORDERED`` are the types of messages that may have to stay behind others.
         if self.waiters and type(message) in needs.ORDERED:
             if self._puts and not self._puts.keys().isdisjoint(needs.names_written(message)):
@@ -249,7 +254,7 @@ class WaitingLine:
             return []
 
     def _before(self, event: e.Event) -> None:
-        """Drop a request that this event cancels. At a shutdown, refuse all."""
+        """Drop a request that this event cancels. At a shutdown, refuse all waiting messages."""
         if type(event) is e.Forget and (waiter := self._by_ticket.get(event.ticket)):
             self._remove(waiter)
             self._later(0, self._deliver_due)
@@ -273,7 +278,8 @@ class WaitingLine:
         return effects
 
     def _is_behind(self, peer: bytes, message: Any) -> bool:
-        """Whether it is held up by a message that waits for the disk, or as a barrier."""
+        """Whether a message has to wait behind one that waits for the disk, or is a barrier that
+        has to wait behind an earlier write."""
         writes = needs.orders_like_write(message)
         if not writes and not self._cold_writes:
             return False
@@ -311,8 +317,9 @@ class WaitingLine:
             defer.wait.end()
 
     def _begin_deferral(self, waiter: WaitingMessage, defer: e.Defer) -> None:
-        """Let a message wait as the core has asked. The core may have unwrapped it, if another
-        member had passed it on, so its sender and its content are taken from the effect."""
+        """Let a message wait as the core has asked. If another member has relayed the message, the
+        core may have unwrapped it. So its sender and its content are taken from the ``Defer``
+        effect."""
         (waiter.peer, waiter.ticket), waiter.message, wait = defer
         waiter.event = _again(*defer.origin)
         waiter.waits.append(wait)
@@ -324,7 +331,7 @@ class WaitingLine:
     def _add(
         self, peer: bytes, ticket: int, message: Any, event: Again | None, *, is_cold: bool
     ) -> WaitingMessage | None:
-        """Put a message at the end of the line, or refuse it if that is full."""
+        """Put a message at the end of the line, or refuse it if the line is full."""
         keys = [*dict.fromkeys(needs.keys_of(self._state, message))]
         waiter = WaitingMessage(
             next(self._numbers),
@@ -356,7 +363,8 @@ class WaitingLine:
         return waiter
 
     def _set_cold(self, waiter: WaitingMessage, *, is_cold: bool) -> None:
-        """Let it join or leave the queues of its rows."""
+        """Set whether a message waits for the disk, and add it to the queues of its rows or take it
+        out of them."""
         if is_cold == waiter.is_cold:
             return
         self._bytes_by_cold[not is_cold] -= waiter.charged_bytes
@@ -371,7 +379,7 @@ class WaitingLine:
     # --- departure --------------------------------------------------------------------------------
 
     def wake(self, waiter: WaitingMessage) -> None:
-        """Its wait may be over."""
+        """Called when the wait of this message may be over. Delivers the messages that may go."""
         self._consider(waiter.number)
         self._deliver_due()
 
@@ -402,8 +410,9 @@ class WaitingLine:
             effects = None if self._is_late(waiter) else self._deliver(waiter)
         except WouldBlock as miss:
             self._set_cold(waiter, is_cold=True)
-            # If the core no longer uses its store, as on a stalled disk, only this process's calls
-            # wait on, because they are soon forwarded. A peer is refused, and asks another owner.
+            # The core may have stopped using its store, as on a stalled disk. Then only the calls
+            # of this process keep waiting, because they will soon be forwarded. A peer's message is
+            # refused, so that the peer asks another owner.
             if needs.core_uses_store(self._state) or waiter.peer == e.LOCAL:
                 waiter.waits.append(self.disk.fetch(waiter, miss))
                 return
@@ -469,7 +478,8 @@ class WaitingLine:
         ``why``, the member is closing."""
         message = waiter.message
         code, text = self._state.overloaded(why) if why else (m.FailedCode.UNAVAILABLE, m.CLOSING)
-        # If it is a Paxos proposal, anti-entropy soon fetches what the other owners have decided.
+        # If the refused message is a Paxos proposal, this member misses a decision. Have
+        # anti-entropy soon fetch what the other owners have decided.
         catch_up_soon(self._state, message)
         if waiter.peer == e.LOCAL:
             # An earlier attempt of a repeated write may have been applied, and the code must say

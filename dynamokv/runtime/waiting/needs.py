@@ -2,8 +2,9 @@
 may not overtake.
 
 A member's messages may wait in a line, for example for a *cold* row: one that is only on the disk.
-The line asks here what to fetch, and whom to keep behind whom. A message names its keys either by
-*names*, as applications do, or by row *keys*, as replicas do.
+The line asks this module which rows to fetch, and which messages to keep in order. A message refers
+to data either by *names*, which are the keys as applications know them, or by row *keys*, as
+replicas store them.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ before they run. ``Invalidate`` is left out because its handler needs no rows, a
 ``ChangesFetched`` because its receiver asks for them itself."""
 
 ABOUT_KEYS: Final = frozenset({read_leases.WritesSettled, read_leases.DropCopies})
-"""Messages that refer to earlier writes of their keys, and stay behind these."""
+"""Messages that refer to earlier writes of their keys, and stay behind those writes."""
 
 ABOUT_WRITES: Final = frozenset(
     {marks.Mark, rounds.Round, rounds.BusyRound, read_leases.LeaseGranted, read_leases.AskSummary}
 )
-"""Messages that refer to all earlier writes of their sender, and stay behind these."""
+"""Messages that refer to all earlier writes of their sender, and stay behind those writes."""
 
 ORDERED: Final = _WITH_KEYS | ABOUT_KEYS | ABOUT_WRITES
 """The messages that may have to stay behind others."""
@@ -54,8 +55,9 @@ def orders_like_write(message: Any) -> bool:
 
 
 def names_written(message: Any) -> Sequence[bytes]:
-    """The keys of a put or a delete; none for any other message. Atomic writes are left out,
-    because the eviction of an atomic key must not wait behind a write for which it makes room."""
+    """The keys of a put or a delete; none for any other message. Atomic writes are left out.
+    Evicting an atomic key is an atomic write too, and it must not wait behind the very write for
+    which it makes room."""
     return message.names if type(message) is m.PutRequest else ()
 
 
@@ -65,7 +67,7 @@ def is_barrier(write: Any, keys: Sequence[bytes]) -> bool:
 
 
 def core_uses_store(state: NodeState) -> bool:
-    """Whether the core would use its store. If not, it refuses or forwards at once."""
+    """Whether the core would use its store. If not, it refuses or forwards each request at once."""
     health = state.health
     return not (health.closing or health.refusal or health.stalled)
 
@@ -85,7 +87,8 @@ def keys_of(state: NodeState, message: Any, *, owned: bool = False) -> Sequence[
 
 
 def with_hints(state: NodeState, keys: Sequence[bytes]) -> list[bytes]:
-    """These rows, and those of the hints that this member may have of them."""
+    """These row keys, followed by the row keys of all hints that this member may have for them. A
+    hint is a write that is kept for an unreachable owner."""
     hints = state.hints
     # Until the stored hints have been counted after a start, any member may have some.
     targets = hints.by_target if hints.counted else [*hints.by_target, *state.ring.member_ids]

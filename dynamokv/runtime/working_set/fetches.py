@@ -15,11 +15,12 @@ StartJob: TypeAlias = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs its first argument on a thread that may wait. Later it runs the second on the event loop."""
 
 Soon: TypeAlias = Callable[[Callable[[], None]], object]
-"""Runs its argument on the event loop, between two steps, after all that it was given before."""
+"""Runs its argument on the event loop, between two steps of the core. Functions run in the order in
+which they were passed."""
 
 FETCHES_MAX: Final = 4096
-"""The most fetches under way, as on a disk that hangs. Beyond it a miss starts no fetch, and its
-reader asks again later."""
+"""The most fetches that may be under way. They pile up if the disk hangs, for example. At this
+limit, a read of a row that is not in memory starts no fetch, and is tried again later."""
 
 
 class DiskFetch:
@@ -41,7 +42,7 @@ class DiskFetch:
 
 
 class Fetches:
-    """The fetches of one member. ``count`` is their number since the start."""
+    """The fetches of one member. ``count`` is how many there have been since its start."""
 
     def __init__(self, start: StartJob, soon: Soon) -> None:
         self._start = start
@@ -56,7 +57,8 @@ class Fetches:
         return fetch
 
     def add(self, finish: Callable[[], object]) -> DiskFetch | None:
-        """``begin`` for a caller that will ``run`` the fetch later."""
+        """Register a fetch without starting it; the caller passes it to ``run`` later. Returns
+        ``None`` if too many fetches run."""
         if len(self._running) >= FETCHES_MAX:
             return None
         self.count += 1

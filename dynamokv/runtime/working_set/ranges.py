@@ -31,24 +31,29 @@ OpenScan: TypeAlias = Callable[[bytes, bytes], Iterator[Any]]
 ScanKind: TypeAlias = Literal["values", "heads", "walk", "reverse walk"]
 
 SCAN_ROWS: Final = 1024
+"""The most rows that one fetch reads for a scan."""
 WALK_ROWS: Final = 128
+"""The most rows that one fetch reads for a walk. Most walks end after a few rows."""
 FETCH_BYTES: Final = MiB // 2
-"""The bounds of one fetch. Most walks end after a few rows."""
+"""A fetch also ends once it has read this many bytes."""
 
 RANGES_MAX: Final = 128
 RANGES_BYTES_MAX: Final = 16 * MiB
+"""The limits on the number of fetched ranges that are kept, and on their total memory."""
 ROW_BYTES: Final = 160
-"""The bounds of all fetched ranges, and the memory of a row without its value."""
+"""The memory of a row without its value."""
 
 _KEY: Final = itemgetter(0)
 
 
 @dataclass(slots=True, eq=False)
 class _FetchedRange:
-    """The rows with start <= key < end. Until they have arrived, that is the whole wanted range.
+    """The rows with start <= key < end. Until the rows have arrived, ``start`` and ``end`` are
+    those of the whole wanted range. Afterwards they cover only the part that was read.
 
     Attributes:
-        fetch: while it is under way. It ends with ``rows``, in key order, or with an ``error``.
+        fetch: the fetch, while it is under way. Afterwards either ``rows`` has the rows in key
+            order, or ``error`` is set.
         written: the writes since the fetch began, which ``between`` merges into the rows.
         is_old: the next ``expire`` drops it.
     """
@@ -64,7 +69,7 @@ class _FetchedRange:
     is_old: bool = False
 
     def serves(self, start: bytes, end: bytes) -> bool:
-        """Whether a scan of this range begins here."""
+        """Whether a scan from ``start`` to ``end`` finds its first rows in this fetched range."""
         if self.rows is None:
             return (start, end) == (self.start, self.end)
         if self.kind == "reverse walk":
@@ -88,8 +93,8 @@ class _FetchedRange:
 
 
 class FetchedRanges:
-    """The fetched ranges of one member. ``may_wait`` is asked at each miss: if it says so, the scan
-    waits for the disk in place of raising ``WouldBlock``."""
+    """The fetched ranges of one member. ``may_wait`` is called at each miss. If it returns true,
+    the scan waits for the disk instead of raising ``WouldBlock``."""
 
     def __init__(self, fetches: Fetches, may_wait: Callable[[], bool]) -> None:
         self._fetches = fetches
@@ -97,14 +102,16 @@ class FetchedRanges:
         self.fetched: list[_FetchedRange] = []
 
     def read(self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes) -> Iterator[Row]:
-        """The rows of a range. It raises at once if the store has quarantined some of them."""
+        """The rows of a range. Raises at once if the store has quarantined some of them as
+        damaged."""
         return self._rows(kind, scan, start, end, scan(start, end))
 
     def _rows(
         self, kind: ScanKind, scan: OpenScan, start: bytes, end: bytes, rows: Iterator[Row] | None
     ) -> Iterator[Row]:
-        """Yield each part of the range from a fetched range if there is one, and else from the
-        store, until that misses. ``rows``: the store's scan, if it is open already."""
+        """Yield the rows of a range, part by part. A part comes from a fetched range if one covers
+        it. Otherwise it comes from the store, up to the first row that is only on the disk, where a
+        fetch begins. ``rows`` is the store's scan, if it is open already."""
         is_reverse = kind == "reverse walk"
         while start < end:
             if (known := self._find(kind, start, end)) is None:
@@ -160,7 +167,8 @@ class FetchedRanges:
         if isinstance(outcome, Exception) and not rows:
             known.error = outcome
             return
-        # After some rows, an error is left to the next fetch: the reader may not get that far.
+        # If the fetch has read some rows before an error, keep the rows and drop the error. The
+        # reader may never get that far, and if it does, the next fetch meets the error again.
         if outcome is not True:  # the fetch has not reached the end, so shrink the range
             last_key, _ = rows[-1]
             if known.kind == "reverse walk":
@@ -181,14 +189,15 @@ class FetchedRanges:
         self._trim()
 
     def forget(self, changed: Sequence[Range]) -> None:
-        """These ranges have changed in an unknown way."""
+        """Drop the fetched ranges that overlap these ranges, which have changed in an unknown
+        way."""
         for start, end in changed:
             self.fetched = [
                 known for known in self.fetched if known.end <= start or end <= known.start
             ]
 
     def expire(self) -> None:
-        """Drop the ranges that had arrived by the last call."""
+        """Drop the ranges whose rows had already arrived at the previous call of this method."""
         self.fetched = [known for known in self.fetched if known.fetch or not known.is_old]
         for known in self.fetched:
             known.is_old = True
@@ -201,9 +210,9 @@ class FetchedRanges:
 
 
 class SnapshotScan:
-    """A scan that goes on after ``WouldBlock``, because a new one would see later writes. It takes
-    two scans of one snapshot: the event loop reads the first until it misses, and threads read the
-    rest from the second."""
+    """A scan that can be continued after ``WouldBlock``. Starting a new scan would not do, because
+    that would see later writes. This class takes two scans of the same snapshot. The event loop
+    reads the first scan until it misses, and threads read the remaining rows from the second."""
 
     def __init__(self, fetches: Fetches, first: Iterator[Row], second: Iterator[Row]) -> None:
         self._fetches = fetches
@@ -256,9 +265,9 @@ class SnapshotScan:
 
 
 def without_waiting(rows: Iterator[Row]) -> Iterator[Row]:
-    """These rows, until one is not in memory. That raises ``WouldBlock``, as all file access
-    does while ``this_thread.may_wait`` is false. The flag is true again while the caller has a
-    row."""
+    """Yield these rows until one is not in memory, and then raise ``WouldBlock``. Any file access
+    raises that error while ``this_thread.may_wait`` is false. So the flag is false while the next
+    row is read, and true again while the caller works on a row."""
     try:
         this_thread.may_wait = False
         for row in rows:
@@ -266,7 +275,9 @@ def without_waiting(rows: Iterator[Row]) -> Iterator[Row]:
             yield row
             this_thread.may_wait = False
     except GeneratorExit:
-        raise  # The garbage collector may do that in the middle of another read.
+        # Leave the flag alone: the garbage collector may close this generator in the middle of
+        # another read.
+        raise
     except BaseException:
         this_thread.may_wait = True
         raise
