@@ -1,17 +1,19 @@
 """The keys of one process: its own, those that may connect to it, and those that it connects to.
 
-There are two ways to set them up:
+Each key pair is derived from a secret. There are two ways to set the keys up:
 
-- Every member and client has the same secret, which admits it as a member.
+- Every member and client has the same secret, and whoever has that secret gets the rights of a
+  member.
 - Each process has a secret of its own, and a list of authorized keys gives each key the role of a
   member or a client.
 
 Rules:
-    - A process that connects proves its own key, and requires the key of a member. So both sides
-      know each other.
-    - During a rotation there are two secrets. A member listens with the first, admits both, and
-      tries both when it connects.
-    - Keys change while the process runs, except for the one with which it listens (``own``).
+    - A process that connects proves its own key, and requires the other side to prove a member's
+      key. So both sides know each other.
+    - While the secret is being replaced, a process has two secrets. A member listens with the key
+      of the first secret, admits the keys of both, and tries both when it connects.
+    - Keys can be replaced while the process runs, except for the key pair with which it listens
+      (``own``).
 """
 
 from __future__ import annotations
@@ -30,10 +32,10 @@ class KeyRole(Enum):
     """What a key may be used for."""
 
     MEMBER = "member"
-    """To be a member, and all that clients may do. Also to change who is a member."""
+    """The key's holder may be a member, change who is a member, and do all that clients may do."""
 
     CLIENT = "client"
-    """To read and write data, and to read the status."""
+    """The key's holder may read and write data, and read the status."""
 
 
 class KeyPair:
@@ -59,7 +61,8 @@ class KeyPair:
 
 
 class ConnectionKeys(NamedTuple):
-    """The keys of an outgoing connection: the one that the peer has to prove, and the own pair."""
+    """The keys of an outgoing connection: ``server`` is the public key that the peer has to prove,
+    and ``own`` is the key pair that this process proves."""
 
     server: bytes
     own: KeyPair
@@ -69,9 +72,9 @@ class Keyring:
     """The keys of one process.
 
     Attributes:
-        own: the key pair that this process serves.
-        roles: the public keys that may connect, and what for.
-        keys_to_try: for connections to members, in the order in which they are tried.
+        own: the key pair with which this process listens.
+        roles: the public keys that may connect, each with its role.
+        keys_to_try: the keys for connecting to a member, in the order in which they are tried.
     """
 
     def __init__(
@@ -95,7 +98,8 @@ class Keyring:
 
     @property
     def serves_revoked_key(self) -> bool:
-        """Whether the others do not accept this process as a member any more."""
+        """Whether this process listens with a key that no longer has the role of a member, so that
+        other processes reject it."""
         return self.roles.get(self.own.public.decode()) is not KeyRole.MEMBER
 
 
@@ -107,10 +111,11 @@ def shown(public: bytes) -> str:
 
 
 def read_authorized(text: str) -> dict[bytes, KeyRole]:
-    """The keys of a list: a role and a public key on each line, and a comment after them.
+    """Parse a list of authorized keys. Each line has a role, a public key, and optionally a
+    comment.
 
     Raises:
-        ValueError: naming the line.
+        ValueError: a line is invalid, and the message names it. Or the list has no member.
     """
     from zmq.utils import z85
 

@@ -3,8 +3,9 @@
 A secret is 32 random bytes. Members and clients derive the key pair of their connections from it.
 
 Rules:
-    - Only the output of ``python -m dynamokv keygen`` is accepted. A word that a person chose, or a
-      mistyped path, could be guessed from a recorded handshake. A checksum finds typing errors.
+    - Only the output of ``python -m dynamokv keygen`` is accepted. Otherwise a word that a person
+      chose, or a mistyped file name, could become the secret, and an attacker could guess it from a
+      recorded handshake. A checksum finds typing errors.
     - Parsing ignores letter case and surrounding blanks, and reads 0 as O and 1 as L.
     - No error, ``repr`` or log line contains a secret.
 """
@@ -23,7 +24,7 @@ _SHOWN: Final = rf"(?i){SECRET_PREFIX}\w+"
 
 KEY_BYTES: Final = 32
 CHECKSUM_BYTES: Final = 3
-"""With the key, 35 bytes: 56 letters in Base32, without padding."""
+"""Key and checksum together have 35 bytes, which are 56 letters in Base32, without padding."""
 
 _LETTERS: Final = 56
 
@@ -65,7 +66,8 @@ class Secret:
         return encoded(self._key, SECRET_PREFIX)
 
     def derived(self, purpose: bytes) -> bytes:
-        """32 bytes for one purpose, which reveal nothing about the secret."""
+        """Derive a key of 32 bytes for one purpose. The derived key reveals nothing about the
+        secret."""
         return blake2b(self._key, digest_size=KEY_BYTES, person=purpose).digest()
 
     def __repr__(self) -> str:
@@ -79,19 +81,21 @@ class Secret:
 
 
 def masked(text: str) -> str:
-    """A text for people, without the secrets that a setting may have by mistake."""
+    """Hide all secrets in a message. An error may quote the value of a setting, and a user may have
+    put a secret into that setting by mistake."""
     return re.sub(_SHOWN, f"{SECRET_PREFIX}...", text)
 
 
 def encoded(key: bytes, prefix: str) -> str:
-    """The text of a key: its kind, and the key with a checksum in Base32."""
+    """The text of a key: the prefix, followed by the key and a checksum in Base32."""
     from base64 import b32encode
 
     return prefix + b32encode(key + _checksum(key, prefix)).decode().lower()
 
 
 def decoded(text: str, prefix: str) -> bytes:
-    """The key of such a text. Raises ``ValueError``, whose message does not repeat the text."""
+    """The key in a text that ``encoded`` made. An invalid text raises ``ValueError``, whose message
+    does not repeat the text."""
     from base64 import b32decode
 
     word = text.strip()[len(prefix) :]

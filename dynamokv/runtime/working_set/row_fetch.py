@@ -1,14 +1,16 @@
-"""Fetches some rows from the disk: the event loop polls for them, and leaves the late ones to
-threads.
+"""Fetches some rows from the disk: first by polling on the event loop, and then on threads.
 
 A look-up that may not wait raises ``PageMiss`` if the kernel's page cache lacks some bytes of a
-file. On most kernels, that miss also starts their read. A busy loop comes back so late that the
-bytes are there, and a thread would only compete with it for the GIL. An idle loop comes back too
-early, but then a thread delays nobody.
+file. On most kernels, that miss also makes the kernel start to read those bytes. So the event loop
+repeats the look-up in its next iteration. If the loop is busy, the bytes have arrived by then,
+which saves a thread that would compete with the loop for the GIL. If the loop is idle, the repeated
+look-up comes too early. A thread then reads the row, and delays nobody, because the loop has
+nothing to do.
 
 So there is one rule, and no timer: a look-up is repeated on the loop for as long as each attempt
-misses at a new offset, as first in a table's index and then in its block. If it misses at the same
-offset twice, its row is *late*.
+misses at a new offset. For example, a look-up may miss first in a table's index, and then in one of
+its blocks. If a look-up misses at the same offset twice, its row is called *late*, and is left to a
+thread.
 """
 
 from __future__ import annotations
@@ -29,16 +31,17 @@ AHEAD_THREADS: Final = 8
 
 
 class RowFetch:
-    """Reads rows until it has all, or ``AHEAD_BYTES`` of them, and then ends its fetch.
+    """Carries out one ``DiskFetch``: reads its rows until it has all, or ``AHEAD_BYTES`` of them.
 
     Args:
-        fetches: its ``soon`` calls a function on the loop later. Its ``run`` does work on a number
-            of threads, and then ends ``fetch``, which wakes those who wait for the rows.
+        fetches: schedules the work. ``fetches.soon`` calls a function on the event loop later.
+            ``fetches.run`` does work on threads, and then ends ``fetch``, which wakes the callers
+            that wait for the rows.
         read: looks one row up in the store.
 
     Attributes:
         found: the rows that were read, or their errors.
-        misses: its look-ups that came too early.
+        misses: the number of look-ups that failed because their bytes were not in memory yet.
     """
 
     def __init__(
@@ -53,7 +56,8 @@ class RowFetch:
         self.found: dict[bytes, Any] = {}
 
     def poll(self, keys: Sequence[bytes], missed: tuple[int, ...]) -> None:
-        """Begin on the loop. ``missed``: the file offsets at which look-ups have ended so far."""
+        """Begin to look these rows up on the event loop. ``missed`` has the file offsets at which
+        earlier look-ups have missed."""
         self._polled = len(keys)
         for key in keys:
             self._fetches.soon(partial(self._attempt, key, missed))
@@ -64,9 +68,11 @@ class RowFetch:
         self._fetches.run(self._fetch, self._work, min(len(self._late), AHEAD_THREADS))
 
     def _attempt(self, key: bytes, missed: tuple[int, ...]) -> None:
-        """Look a row up on the loop, without waiting. After the last one, start the threads."""
-        # A miss starts a read. So once ``AHEAD_BYTES`` have been missed, only the look-ups that
-        # have missed before go on. The others are left to the threads.
+        """Look a row up on the loop, without waiting. When no row is left to poll for, start the
+        threads for the late rows."""
+        # Each miss makes the kernel read from the disk. To bound those reads, no new look-up begins
+        # once ``AHEAD_BYTES`` have been missed: its row is left to the threads. A look-up that has
+        # missed before still goes on.
         if self._found_bytes < AHEAD_BYTES and (missed or self._missed_bytes < AHEAD_BYTES):
             try:
                 this_thread.may_wait = False

@@ -1,29 +1,32 @@
 """The working set: the rows that the core is using, which it can read without waiting for a disk.
 
-The core reads its store synchronously, on the event loop. One read from a slow disk would stop all
-requests of the member. So such a read raises ``WouldBlock`` instead, a thread fetches the row, and
-the core's step is repeated. This cache keeps the row until then.
+The core (the protocol's state machine) reads its store synchronously, on the event loop. One read
+from a slow disk would stop all requests of the member. So such a read raises ``WouldBlock``
+instead, and a thread fetches the row. Then the core repeats its *step*, the handling of one event.
+The working set is the cache that keeps the fetched row for the repeated step.
 
-A row enters when it is read or written. It is *pinned* while a request that names it waits or is
-under way, so the later steps of that request find it. This module does no I/O itself, and the
-simulator runs it too.
+A row enters the cache when it is read or written. It is *pinned* while a request that names it
+waits or is under way, so the later steps of that request find it. This module does no I/O itself,
+and the simulator runs it too.
 
 A read *misses* if its row is only on the disk. Another thread then *fetches* it. The *head* of a
 record is its first ``ROW_HEAD_BYTES``, which list its versions without their values.
 
 Rules:
-    - A read that misses starts a fetch, and raises ``WouldBlock`` if its step ``may_retry``. In any
-      other step it would leave work half done, so it waits for the disk. Such a wait is counted,
-      and fails a test in the simulator.
-    - A cached row always equals the stored one. Each batch of writes updates the cache, and voids
-      the running fetches of its rows, which may have read the old values. So does a job that
-      changes rows outside any batch.
+    - A read that misses starts a fetch, and raises ``WouldBlock`` if the present step can be
+      repeated (``may_retry``). In any other step, the exception would leave work half done, so the
+      read waits for the disk. Such a wait is counted, and fails a test in the simulator.
+    - A cached row always equals the stored one. Each batch of writes updates the cache, and
+      discards the results of running fetches of its rows, which may have read the old values. A job
+      that changes rows outside any batch has the same two effects (``after_bypass``).
     - The error of a fetch is raised by the repeated read. A miss never looks like an error, or like
       a row that does not exist.
     - The member's own few rows, such as its identity, are loaded at the start and stay.
-    - The start also notes if there are no hints. A scan for hints could otherwise miss even in an
-      empty store, because the keys of hints lie between those of the member's own rows. The member
-      could then not show that its store is empty, and so would not give way to a rival ring.
+    - The start also notes if the store has no hints (writes that are kept for another member). A
+      scan for hints could otherwise miss even in an empty store, because the keys of hints lie
+      between those of the member's own rows. That matters when two rings have formed and meet: a
+      member with an empty store may join the other ring, but must be able to show that the store is
+      empty.
 """
 
 from __future__ import annotations
@@ -54,12 +57,13 @@ LOOSE_BYTES: Final = 2 * MiB
 """After this many bytes were added, ``trim`` drops the entries that are not pinned."""
 
 PINNED_BYTES_MAX: Final = 32 * MiB
-"""Beyond this, the large rows of the latest requests are dropped too, and fetched again."""
+"""If the pinned rows exceed this size, ``trim`` drops the large rows of the latest requests
+although they are pinned. Those rows are fetched again when they are needed."""
 SMALL_BYTES: Final = 2048
 """A pinned row below this size is never dropped."""
 
 AHEAD_ROWS: Final = 256
-"""The rows of one fetch, so that a large batch leaves the disk to others too."""
+"""The most rows that one fetch reads, so that a large batch leaves the disk to others too."""
 
 _TREES: Final = row_keys.TREE_ROWS, row_keys.END_OF_TREES
 _OWN: Final = (row_keys.BALLOTS, row_keys.TREE_ROWS), (row_keys.END_OF_HINTS, b"\xff\xff\xff")
@@ -82,14 +86,18 @@ class DiskWorkingSet:
     Attributes:
         may_retry: the present step has changed nothing yet, so it can be repeated after a miss.
             The runtime sets it before such a step, and the core clears it at its first change.
-        pinned: the rows of all requests, the most needed first.
+        pinned: returns the keys of the rows that requests have pinned, the most needed first.
         on_wait: called before the event loop waits for the disk after all.
-        disk_waits: returns a token for the oldest unfinished fetch. If that stays the same, the
-            disk has stalled.
-        writing: the rows of the batch under way, which the store may show at any moment.
-        added_bytes: since the last ``trim``. The next one is due above ``added_bytes_max``.
-        extra_reads: by how many the core's reads exceed those that the engine has counted. A hit
-            here adds one. A miss, a fetch and a check ahead each take one off.
+        disk_waits: returns a token for the oldest unfinished fetch. If the token stays the same,
+            the disk has stalled.
+        writing: the rows of the batch that is being written. The store may make them visible at any
+            moment, so reads of these keys ask the store first.
+        added_bytes: the bytes added to the cache since the last ``trim``. The next ``trim`` is due
+            when they exceed ``added_bytes_max``.
+        extra_reads: the number to add to the engine's count of reads, to get the number of the
+            core's reads. A hit in this cache adds one, because the engine does not see it. A miss,
+            a fetch, and a check whether a row is in memory each subtract one, because they return
+            no row to the core.
     """
 
     def __init__(self, store: StoreReads, start: StartJob, soon: Soon) -> None:
@@ -105,19 +113,20 @@ class DiskWorkingSet:
         self._head = store.head
         self._ranges = FetchedRanges(self.fetches, self._may_wait)
         self._rows: dict[bytes, bytes | None] = {}
-        self._heads: dict[bytes, bytes] = {}  # those that may be cut off
+        self._heads: dict[bytes, bytes] = {}  # the first bytes of rows that may be longer
         self._errors: dict[bytes, Exception] = {}
         self._fetching: dict[bytes, DiskFetch] = {}
         self._own: dict[bytes, bytes | None] = {}  # the member's own rows
         self._own_ranges: list[Range] = []
         self._may_have_hints = True
-        # The rows that background tasks have missed, which stay pinned until these ask again: those
-        # of this second, and those of the last one.
+        # The keys that background tasks have missed in this second, and in the previous second.
+        # Their rows stay pinned, so that the tasks find them at their next attempt.
         self._wanted: dict[bytes, None] = {}
         self._wanted_before: dict[bytes, None] = {}
-        self._calls: dict[Hashable, DiskFetch] = {}  # those of ``off_loop``
-        # The last key that ``cached`` has missed, and the file offset. Its caller makes a request
-        # next, which need not miss the row again.
+        self._calls: dict[Hashable, DiskFetch] = {}  # the calls that ``off_loop`` has begun
+        # The last key that ``cached`` has missed, and the file offset of that miss. The caller of
+        # ``cached`` makes a request for the key next. ``get`` then starts the fetch at once, and
+        # saves a look-up that would miss again.
         self._latest_miss: tuple[bytes | None, tuple[int, ...]] = None, ()
         self.added_bytes = self.extra_reads = 0
         self.added_bytes_max = LOOSE_BYTES
@@ -134,7 +143,7 @@ class DiskWorkingSet:
     # --- rows -------------------------------------------------------------------------------------
 
     def get(self, key: bytes, head: bool = False) -> bytes | None:
-        """The visible record, or perhaps only its head."""
+        """The stored record of a key. With ``head``, the result may be only the record's head."""
         if key not in self.writing:
             if key in self._rows:
                 self.extra_reads += 1
@@ -184,14 +193,15 @@ class DiskWorkingSet:
         raise WouldBlock(self._fetching.get(key) or self._fetch([key], head, missed), key, head)
 
     def _may_wait(self) -> bool:
-        """Whether a miss has to wait for the disk, because its step cannot be repeated. That is
-        counted."""
+        """Whether a miss has to wait for the disk, because its step cannot be repeated. Such a wait
+        is reported to ``on_wait``."""
         if not self.may_retry:
             self.on_wait()
         return not self.may_retry
 
     def cached(self, key: bytes) -> bytes | None:
-        """The visible record, for any thread. A miss raises ``WouldBlock``, and starts nothing."""
+        """The stored record of a key, if the store has it in memory. Any thread may call this. A
+        miss raises ``WouldBlock``, and starts no fetch."""
         could_wait = this_thread.may_wait  # a signal handler may interrupt another read
         try:
             this_thread.may_wait = False
@@ -233,7 +243,8 @@ class DiskWorkingSet:
         return True
 
     def is_cold(self, key: bytes, *, head: bool) -> bool:
-        """Whether a read would miss. Unlike ``has``, it does not keep the row for a later tick."""
+        """Whether a read would miss. Unlike ``has``, it does not pin the row for a later
+        attempt."""
         try:
             self.attempt(self.get, key, head)
         except (WouldBlock, StorageError):
@@ -242,7 +253,7 @@ class DiskWorkingSet:
         return False
 
     def last_fetch(self, keys: Sequence[bytes]) -> DiskFetch | None:
-        """The fetch of the last of these rows that has one under way."""
+        """Among these keys, find the last whose row is being fetched, and return that fetch."""
         return next(filter(None, map(self._fetching.get, reversed(keys))), None)
 
     def prefetch(self, keys: Iterable[bytes], *, heads: bool = False) -> None:
@@ -254,7 +265,8 @@ class DiskWorkingSet:
                 under_way.add(self._fetching[key])
             elif not (key in self._rows or key in self._errors or (heads and key in self._heads)):
                 missing[key] = None
-        # A task that polls must not get further ahead with each attempt.
+        # A task may repeat this call while it waits. Start no further fetch while a fetch of
+        # several of its rows is running, or each repetition would add ``AHEAD_ROWS`` more reads.
         if missing and not any(fetch.is_batch for fetch in under_way):
             self._fetch([*islice(missing, AHEAD_ROWS)], heads)
 
@@ -321,7 +333,8 @@ class DiskWorkingSet:
     def snapshot(self, start: bytes, end: bytes, *, heads: bool) -> Iterator[Any]:
         store = self._store
         scan: OpenScan = partial(store.scan_heads, snapshot=True) if heads else store.scan
-        # The loop reads the first scan until it misses, and threads read the rest from the second.
+        # Open the same scan twice. The event loop reads from one until a read misses, and threads
+        # read the remaining rows from the other.
         return SnapshotScan(self.fetches, scan(start, end), scan(start, end))
 
     def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
@@ -335,8 +348,8 @@ class DiskWorkingSet:
             self.may_retry &= could_retry
 
     def off_loop(self, read: Callable[..., T], *arguments: Hashable) -> T:
-        """Call a function on another thread. Raises ``WouldBlock`` until a repeated call finds its
-        result."""
+        """Call a function on another thread. Raises ``WouldBlock`` until the function has finished.
+        Repeating this call with the same arguments then returns the result."""
         call = read, arguments
         fetch = self._calls.get(call) or self.fetches.begin(partial(read, *arguments), tuple)
         if fetch is None or not fetch.is_done:
@@ -372,8 +385,10 @@ class DiskWorkingSet:
     def after_bypass(
         self, ranges: Sequence[Range], staged: Callable[[], Iterable[bytes]]
     ) -> Iterator[Callable[[], None]]:
-        """A job has changed these ranges. Yields work for another thread, until their entries are
-        current again, and include the ``staged`` rows. No batch may begin meanwhile."""
+        """Update the cache after a job has changed these ranges without a batch of writes. Yields
+        functions that the caller must run on another thread. They read the cached rows in the
+        ranges again, and also the rows there whose keys ``staged`` returns. No batch may begin
+        meanwhile."""
         self.trim()
         self._ranges.forget(ranges)
         self._may_have_hints |= any(
@@ -402,7 +417,8 @@ class DiskWorkingSet:
     # --- bounds -----------------------------------------------------------------------------------
 
     def expire(self) -> None:
-        """Drop what nobody has come back for. Call it once a second, between two steps."""
+        """Drop the fetched rows and results that no caller has asked for again. Call it once a
+        second, between two steps."""
         self._wanted_before = self._wanted
         self._wanted = {}
         self._calls = {call: fetch for call, fetch in self._calls.items() if not fetch.is_done}
