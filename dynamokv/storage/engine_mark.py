@@ -1,8 +1,9 @@
 """The engine mark: the file in which a data directory names its storage engine.
 
 An engine that opened another engine's directory would see an empty store, or damage it. The mark
-lets a member notice that at its start. ``docs/formats/engine-mark.md`` has the format. The name is
-only compared and shown. It is never imported, because a file must not choose what code runs.
+lets a member notice that at its start. ``docs/formats/engine-mark.md`` has the format. The engine's
+name in the mark is only compared and shown. No module is ever imported by that name, because a file
+must not choose what code runs.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ _LINE: Final = re.compile(
 
 
 def read_mark(directory: Path) -> str | None:
-    """The name in a directory's mark. None if there is no mark, or it is damaged or unreadable: the
-    store beside it may still be sound.
+    """The name in a directory's mark. None if there is no mark, or if it is damaged or unreadable.
+    A bad mark is no error, because the store beside it may still be sound.
 
     Raises:
         CorruptionError: the mark is of a newer format version.

@@ -10,13 +10,15 @@ Rules:
 - No other module syncs, so that "is it on the disk?" has one answer.
 - A failed sync is never retried. Linux marks the lost pages clean, so a second call would claim
   success (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
-- ``OSError`` passes through unchanged: only the engine knows which of its promises broke. The lock
-  alone raises dynamokv's own errors, because its messages are for the operator.
+- ``OSError`` passes through unchanged: only the engine knows which of its promises broke. Only
+  ``DirectoryLock`` and ``resolved`` raise dynamokv's own errors, because their messages are for the
+  operator.
 - A missing feature of the file system is recognised by ``errno``, never by the message, which is in
   the language of the process.
 - A file that root creates goes to the owner of its directory, as SQLite's journals go to the owner
   of the database. Otherwise one command under ``sudo`` would lock the service out.
-- Only a file that was just created changes its owner. An existing name may be a link to any file.
+- Only a file that was just created changes its owner. An existing name may be a link to any file of
+  the system, which root must not give away.
 - POSIX only: ``flock`` and syncing a directory have no Windows counterpart.
 """
 
@@ -50,8 +52,8 @@ locked_directories: set[str] = set()
 of their files (``runtime.system.forked``)."""
 
 _held: Final[dict[DirectoryLock, str]] = {}
-"""The directory of each lock that this process holds. The pid in a label does not show that,
-because a process in another container may have the same pid."""
+"""The directory of each lock that this process holds. The pid in a lock file cannot tell whether
+this process is the holder, because a process in another container may have the same pid."""
 
 FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 """The disk, or this user's quota on it, has no room."""
@@ -87,14 +89,15 @@ class RealFiles:
         self._last_read = "", ""
 
     def make_dir(self, path: Path) -> None:
-        """Create a private directory and its parents, each synced into its own parent."""
+        """Create a directory that only its owner can access, and any missing parents. The name of
+        each new directory is synced."""
         path = path.absolute()
         missing = [at for at in (path, *path.parents) if not at.exists()]
         for directory in reversed(missing):
             directory.mkdir(0o700 if directory == path else 0o755, exist_ok=True)
             self._sync_name(directory)
         if not missing:
-            # A process that created it may have been killed before this sync.
+            # The directory exists, but its creator may have been killed before it synced the name.
             self._sync_name(path)
         if not path.is_dir():
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(path))
@@ -104,8 +107,8 @@ class RealFiles:
         try:
             self.sync_dir(directory.parent)
         except PermissionError:
-            # A parent of mode 0711 can be passed but not read, and a sync needs read access.
-            # Journaling file systems write the name along with the directory itself.
+            # A parent of mode 0711 can be traversed but not read, and a sync needs read access. So
+            # sync the directory itself: journaling file systems then write its name too.
             self.sync_dir(directory)
 
     def list_dir(self, path: Path) -> list[str]:
@@ -124,8 +127,9 @@ class RealFiles:
             file = RealReadFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
             self._last_read = directory, file.kind
             return file
-        # Only ``LOCAL`` file systems open a cached path without I/O. The type is known only for the
-        # directory of the last file that was opened by a thread that may wait.
+        # Only the file system types in ``LOCAL`` open a cached path without I/O. Finding out the
+        # type may need I/O too. So use the type in ``_last_read``, which a thread that may wait has
+        # noted, if that is for the same directory.
         known, kind = self._last_read
         if directory != known or kind not in LOCAL:
             raise WouldBlock
@@ -187,7 +191,8 @@ class _Directory:
 
 class RealReadFile:
     """``ports.ReadFile`` over a descriptor, not over ``mmap``. A page that the disk has lost raises
-    ``OSError`` here; in a mapping it would kill the process. ``kind`` is its file system's type.
+    ``OSError`` here, whereas in a mapping it would kill the process. ``kind`` is the type of the
+    file system that holds the file.
     """
 
     _descriptor = -1
@@ -242,14 +247,15 @@ class RealAppendFile:
         self._writes_through: bool | None = None
 
     def append(self, data: bytes) -> None:
-        """Write all of the data. After a short write, the next call raises the kernel's reason."""
+        """Write all of the data. If a system call writes only a part, the rest is written by
+        another one, which raises the kernel's error if there is one."""
         written = os.write(self._descriptor, data)
         if written != len(data):
             self._append_rest(data, written)
 
     def append_synced(self, data: bytes) -> None:
-        """``append`` and ``sync``, in one system call where that is equivalent: after each system
-        call a thread has to wait for the interpreter's lock."""
+        """``append`` and ``sync``, in one system call where the file system supports that. This
+        saves time, because a thread has to wait for the GIL after each system call."""
         if self._writes_through is None:
             kind = _kind_of(os.fstat(self._descriptor).st_dev)
             self._writes_through = kind in WRITES_THROUGH
@@ -338,7 +344,8 @@ class DirectoryLock:
 
     Args:
         directory: it must exist.
-        labelled: write the pid. False where the file may belong to another program.
+        labelled: write this process's pid into the lock file. Pass False where the file may belong
+            to another program.
 
     Raises:
         DataDirLocked: another engine, of this process or another, holds the lock.
@@ -388,7 +395,8 @@ class DirectoryLock:
                 "kernel); every member needs its own data directory"
             )
         process = f"process {pid}" if pid else "another process"
-        # Another boot id: another machine, or container, on a shared file system.
+        # A different boot id means that the holder runs on another machine, or in another
+        # container, and shares this file system.
         elsewhere = " on another machine" if holder_boot_id not in ("", boot_id()) else ""
         raise DataDirLocked(
             f"data directory {directory} is in use by {process}{elsewhere}; every member "
@@ -396,8 +404,8 @@ class DirectoryLock:
         )
 
     def _holder(self) -> tuple[str, str]:
-        """The pid and boot id in the label. Both are empty if it cannot be read, as on SMB, whose
-        locks are mandatory, or if the file belongs to another program."""
+        """The pid and boot id in the lock file. Both are empty if the file belongs to another
+        program, or cannot be read. On SMB, for example, a lock also blocks reads."""
         try:
             label = os.pread(self._descriptor, LABEL_BYTES, 0).decode("ascii", "replace")
         except OSError:
@@ -407,7 +415,8 @@ class DirectoryLock:
 
     def _label(self, directory: Path) -> None:
         try:
-            # Of fixed width and written in place, so that only the first write needs disk space.
+            # The label has a fixed width and is written in place, so that only the first write
+            # needs disk space.
             label = f"{os.getpid():10d} {boot_id():36s}\n"
             os.pwrite(self._descriptor, label.encode(), 0)
         except OSError as error:
@@ -419,8 +428,8 @@ class DirectoryLock:
 
     def release(self) -> None:
         """Release the lock. A forked child only closes its copy, so it cannot release the lock of
-        its parent. The parent unlocks explicitly, which covers all inherited copies. A second call
-        does nothing."""
+        its parent. The parent unlocks explicitly, so the lock ends even if children still have
+        copies of the descriptor. A second call does nothing."""
         descriptor = self._descriptor
         self._descriptor = -1
         _held.pop(self, None)
@@ -460,8 +469,8 @@ def _new_owner(path: Path) -> tuple[int, int]:
 
 
 def whose(error: OSError) -> str:
-    """To be appended to an error text: which file of which other user has caused this error, and
-    the cure. Empty if that is not the cause."""
+    """An addition to an error message, if access was denied to a file of another user. It names the
+    file, its owner and the cure. Empty for any other error."""
     if not isinstance(error, PermissionError) or not isinstance(error.filename, (str, Path)):
         return ""
     path = Path(error.filename).absolute()

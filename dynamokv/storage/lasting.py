@@ -15,17 +15,19 @@ from typing import Final
 from dynamokv.ports import Row
 
 SAMPLE_ROWS: Final = 256
-"""Gives the share within a few per cent, in about a millisecond."""
+"""A sample of this many rows gives the share of lasting data within a few per cent, in about a
+millisecond."""
 
 SIZE_SHARE: Final = 1 / 8
 LIMIT_SHARE: Final = 1 / 64
 """A store is sampled again once it has changed by ``SIZE_SHARE`` of its size, or by ``LIMIT_SHARE``
-of its limit. One eviction frees more than ``LIMIT_SHARE``, so a full cache notices when other data
-takes its place."""
+of its size limit. One round of eviction frees more than ``LIMIT_SHARE``. So a full store is sampled
+again while lasting data replaces its cache entries, although its size hardly grows."""
 
 
 def has_changed(sampled_bytes: float, size_bytes: float, limit_bytes: float) -> bool:
-    """Whether another sample is due. ``sampled_bytes`` was the store's size at the last one."""
+    """Whether another sample is due. ``sampled_bytes`` was the store's size when the last sample
+    was taken."""
     return abs(size_bytes - sampled_bytes) > min(size_bytes * SIZE_SHARE, limit_bytes * LIMIT_SHARE)
 
 

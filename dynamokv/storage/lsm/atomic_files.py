@@ -23,7 +23,8 @@ def create_file(files: FileSystem, path: Path, pieces: Iterable[bytes]) -> Appen
     directory.
 
     Raises:
-        OSError: the file was not created. If the rename failed, it may exist nevertheless.
+        OSError: the creation failed. If the error came from the rename, the file may exist
+            nevertheless.
     """
     temporary = path.with_name(path.name + TEMPORARY)
     file = files.open_append(temporary)

@@ -14,9 +14,10 @@ Invariants:
   the call. A look-up takes no lock, because it is one atomic dict operation. Every change of a
   generation holds the lock.
 - No thread waits for a reader. A signal handler or a ``__del__`` method may interrupt a reader that
-  holds the lock. If the interrupting code then needs the lock, or waits for a thread that does, the
-  result is a deadlock. So a reader skips its change if the lock is taken. A writer waits for a
-  moment, then replaces the cache by an empty one, which the interrupted reader cannot change.
+  holds the lock to insert an entry. If the interrupting code then needs the lock, or waits for a
+  thread that does, the result is a deadlock. So a reader inserts nothing if the lock is taken. A
+  writer, which must update or remove entries, waits for the lock only for a moment. If it does not
+  get the lock, it replaces the cache by an empty one, which the interrupted reader cannot change.
 """
 
 from __future__ import annotations
@@ -34,7 +35,8 @@ up to three times as much."""
 
 
 KEYS_AT_ONCE: Final = 256
-"""Keys that are refreshed while other threads wait: a tenth of a millisecond, if few are cached."""
+"""How many keys ``refresh`` handles before it lets other threads run. That takes a tenth of a
+millisecond, if few of the keys are cached."""
 
 
 LOCK_SECONDS_MAX: Final = 0.05
@@ -45,12 +47,13 @@ interrupted."""
 MISSES_PER_ENTRY: Final = 7
 """A full cache admits only one entry for this many misses. If the data is larger than the cache,
 most new entries are evicted before they are read again, and caching one costs a quarter of a read.
-An entry that is read often still gets in soon. A prime, so that regular patterns of reads do not
-always skip the same entries."""
+An entry that is read often still gets in soon. The number is a prime, so that regular patterns of
+reads do not always skip the same entries."""
 
 
 class _Generations(Generic[Key]):
-    """The entries. All methods require the lock; look-ups do not.
+    """The entries of a cache. The caller of any method must hold ``lock``. Reading the dicts
+    directly needs no lock.
 
     Attributes:
         young, old: the two generations. A key is in at most one of them.
@@ -131,7 +134,8 @@ class Cache(Generic[Key]):
     """A bounded cache of bytes.
 
     Attributes:
-        hits, misses: calls of ``get``. Exact only while one thread reads.
+        hits, misses: the calls of ``get`` that found a value, and that found none. Exact only while
+            one thread reads.
         budget_bytes: upper bound of ``size_bytes``.
     """
 
@@ -194,7 +198,8 @@ class Cache(Generic[Key]):
     ) -> None:
         if generations.lock.locked():
             return
-        # ``with`` on a lock in C: no exception of a signal handler can leave it locked.
+        # The lock is implemented in C, so a signal handler cannot raise between its acquisition and
+        # the ``with`` block, and leave it locked.
         with generations.lock:
             try:
                 if if_still():
@@ -213,14 +218,15 @@ class Cache(Generic[Key]):
         self.refresh({key: None})
 
     def refresh(self, newest: Mapping[Key, bytes | None]) -> None:
-        """Update the entries of these keys; ``None`` removes one. Keys that are not cached stay
-        so."""
+        """Update the entries of these keys; ``None`` removes one. Keys that are not cached are not
+        added."""
         generations = self._generations
         keys = list(newest)
         for at in range(0, len(keys), KEYS_AT_ONCE):
             if at:
                 # Release the GIL. Otherwise an event loop would wait 5 ms for it after each of its
-                # system calls, and stand nearly still for the whole memtable.
+                # system calls, and stand nearly still until all keys, which may be those of a whole
+                # memtable, are refreshed.
                 sleep(0)
             # Without the lock, a key that is being promoted to the young generation would be
             # missed.
@@ -263,11 +269,11 @@ RowCache: TypeAlias = Cache[bytes]
 """Values by key."""
 
 BlockCache: TypeAlias = Cache[int]
-"""Uncompressed blocks by ``block_id``. No entry is ever discarded: a block never changes, and the
-number of an SSTable is never reused."""
+"""Uncompressed blocks by ``block_id``. No entry ever becomes outdated: a block never changes, and
+the number of an SSTable is never reused."""
 
 
 def block_id(number: int, offset: int) -> int:
-    """The cache key of the piece at this offset of a table. An integer, because a tuple takes twice
-    as long to look up."""
+    """The cache key of the block, or other section, at this offset of the SSTable with this number.
+    An integer, because a tuple takes twice as long to look up."""
     return number << 44 | offset  # 44 bits hold any offset in a file of up to 16 TiB

@@ -23,14 +23,16 @@ from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.store import TableStore
 
 _NO_LINKS: Final = NOT_SUPPORTED | {errno.EXDEV, errno.EPERM, errno.EMLINK}
-"""Errors of ``link`` that lead to a copy: another file system, or one without hard links."""
+"""Errors of ``link`` after which the file is copied instead. For example, the target is on another
+file system, or the file system has no hard links."""
 
 
 def write_checkpoint(
     store: TableStore, growing: LogPart, directory: Path, salt: Callable[[], bytes]
 ) -> None:
-    """Copy the current state to a new directory. ``growing`` is the log in use, synced.
-    ``salt`` returns the bytes that seed the checksums of the new manifest.
+    """Copy the current state to a new directory. ``growing`` is the write-ahead log that is still
+    being appended to. The caller has synced it. ``salt`` returns the bytes that seed the checksums
+    of the new manifest.
 
     Raises:
         StorageError: the directory exists or cannot be written. A partial copy is not usable.
@@ -40,7 +42,8 @@ def write_checkpoint(
         if _exists(files, directory):
             raise StorageError(f"{directory} exists already: a checkpoint needs a new directory")
         files.make_dir(directory)
-        # The newest log first, then older ones: a partial checkpoint then shows a gap.
+        # Copy the newest log first. An interrupted checkpoint then lacks older logs, which recovery
+        # notices as a gap. Missing newer logs would leave no such trace.
         name = file_name(FileType.WAL, growing.number)
         copy_file(files, store.directory / name, directory / name, growing.size_bytes)
         # The lock keeps the files of the view from being deleted. Links take microseconds.

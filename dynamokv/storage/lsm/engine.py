@@ -6,8 +6,8 @@ old.
 
 Invariants:
 
-- A row is visible only after its record is in the log, and with ``sync`` on the disk. Otherwise a
-  crash could take back what a reader has seen.
+- A row is visible only after its record is in the log. With ``sync``, the record must also be on
+  the disk. Otherwise a crash could take back what a reader has seen.
 - A refused write has had no effect.
 
 The engine's parts:
@@ -22,7 +22,8 @@ The engine's parts:
 ``space``           says when the store is full, and when to purge overwritten rows
 =================== =====================================================================
 
-Threads: as ``ports.StorageEngine`` allows, plus three of the engine's own for background jobs.
+Callers may use threads as ``ports.StorageEngine`` describes. The engine also has three threads of
+its own for background jobs.
 """
 
 from __future__ import annotations
@@ -101,11 +102,12 @@ class LSMEngine:
         background: run flushes and compactions in threads and child processes. False runs them
             inside ``apply``, for tests and simulators.
         clock: returns monotonic seconds, for retries and scrubbing.
-        room: the space that it may use; by default, its volume.
+        room: the disk space that the store may use; by default, its whole volume.
 
     Attributes:
         forgot: acknowledged writes may be missing. Recovery found damage or truncated a log, now or
-            at an earlier start, and ``taken_in`` has not been called since.
+            at an earlier start, and the caller has not acknowledged the loss since, by calling
+            ``taken_in``.
         damaged: ``forgot`` is true because of a damaged log or manifest, so the keys of the lost
             writes are unknown. A last write that a crash interrupted does not count as damage. Nor
             does a damaged table, whose lost keys are known (``quarantined``).
@@ -216,7 +218,8 @@ class LSMEngine:
             self.write_stall.work_off()
 
     def _sync(self) -> bool:
-        """The periodic step of the sync thread. Returns False: there is no more work at once."""
+        """The periodic step of the sync thread. Returns False, so that the thread sleeps until its
+        next turn."""
         self.log.sync_ahead(SYNC_AHEAD_BYTES)
         if not self._fenced:
             self.wal.mark_synced()
@@ -226,8 +229,9 @@ class LSMEngine:
         return False
 
     def _fit_options(self) -> None:
-        """Size logs and tables for what other programs leave of the volume. A full store keeps its
-        sizes, because smaller ones call for compactions."""
+        """Scale the sizes of logs and tables to the space that other programs leave free on the
+        volume. A full store keeps its sizes, because smaller sizes would trigger compactions, which
+        need space."""
         space_bytes = self.space.scarce_bytes
         if space_bytes != self._fitted_bytes and self.space.full is None:
             self._fitted_bytes = space_bytes
@@ -236,7 +240,7 @@ class LSMEngine:
 
     def _job_runner(self, kind: str) -> Callable[[CompactionTask], Outcome]:
         """Returns a function that runs jobs of this kind. Large ones go to a worker, if there is
-        one, because a child process does not hold the GIL of this one."""
+        one, because a child process does not hold the application's GIL."""
         worker = self._workers.get(kind)
 
         def perform(task: CompactionTask) -> Outcome:
@@ -281,7 +285,8 @@ class LSMEngine:
         value = self._get_cached(key)
         if value is None:
             value = self._get_from_tables(view, key, head=True)
-        # A value without a stored head was read whole, but the caller need not hold it.
+        # A table may lack a separate copy of a value's first bytes. The whole value was then read.
+        # Cut it, so that the caller does not keep it all in memory.
         return value[:ROW_HEAD_BYTES] if value and len(value) >= LARGE_BYTES else value
 
     def _get_from_tables(self, view: View, key: bytes, head: bool = False) -> bytes | None:
@@ -308,8 +313,9 @@ class LSMEngine:
         if head:
             return value  # Not cached: it may be cut off, and is often about to be replaced.
         if blocks.hits != hits or not blocks.budget_bytes:
-            # The block was cached, so its rows are read repeatedly. A row that is read once would
-            # only evict others, and caching it costs a tenth of a read.
+            # The block was cached, so its rows are read repeatedly. Only then is the row cached
+            # too. A row that is read once would only evict others, and caching it takes a tenth of
+            # the time of a read.
             self.store.remember(view, key, value)
         return value
 
@@ -323,7 +329,8 @@ class LSMEngine:
         return scan_view(self._view_for(start, end), start, end, self._on_damage)
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """Iterate lazily from either end, with deletion markers. Raises as ``scan`` does."""
+        """Iterate lazily over the rows with start <= key < end, from either end. Deletion markers
+        are included. Raises as ``scan`` does."""
         view = self._view_for(start, end)
         return walk_view(view, start, end, self._on_damage, LargeValues.DEFERRED, reverse=reverse)
 
@@ -381,7 +388,7 @@ class LSMEngine:
 
     @property
     def bound(self) -> Bound:
-        """What limits the room, in the words of an error."""
+        """Describes what sets ``limit_bytes``, for error messages."""
         return self.space.bound
 
     @property
@@ -391,7 +398,8 @@ class LSMEngine:
 
     @property
     def data_bytes(self) -> float:
-        """The size of the data. Near ``cache_bound``, it is without any garbage."""
+        """The size of the data. Near ``cache_bound``, overwritten and deleted rows are left out of
+        it. Far below that bound they are included, which saves estimating them."""
         return self.space.data_bytes
 
     @property
@@ -404,12 +412,14 @@ class LSMEngine:
         self.space.measure(always_estimates=True)
 
     def _measure_space(self) -> None:
-        """Count a streamed table, which bypasses the log, so that the stream stops before the store
-        is full."""
+        """Measure the store after a table has arrived from another member. Such a table bypasses
+        the log, whose growth is what the store normally counts. It must be counted at once, so that
+        the transfer stops before the store is full."""
         self.space.measure()
 
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
-        """Call the listener now and after each change: with ``bound`` if full, else ``None``."""
+        """Call the listener now, and whenever the store becomes full or stops being full. The
+        argument is ``bound`` if the store is full, and otherwise ``None``."""
         self.space.watch(listener)
 
     def stats(self) -> Mapping[str, Stat]:
@@ -437,7 +447,8 @@ class LSMEngine:
 
     def _report_damage(self, number: int, reason: str) -> None:
         if self.background_jobs.report_damage(number, reason) and self._background is not None:
-            # In its own thread: a signal handler could interrupt a reader while it holds the lock.
+            # ``wake`` takes a lock, so call it in a new thread. If this reader took the lock, a
+            # signal handler could interrupt it and then wait for the same lock.
             OwnThread("dynamokv-damage", self._background.wake).start()
 
     # Writes: one thread at a time.
@@ -477,13 +488,15 @@ class LSMEngine:
         self.store.view.active.apply(batch)
 
     def _make_room_to_start(self) -> None:
-        """A member's first write waits for no compaction, which a full disk could not finish. If
-        the disk lacks room for it, a part of the manifest's reserve file is freed."""
+        """Prepare for the write that a member needs in order to start. That write waits for no
+        compaction, because on a full disk a compaction could never finish. If the disk lacks room
+        for the write, a part of the manifest's reserve file is freed."""
         if self.space.free_bytes < LENT_BYTES:
             self.manifest.lend_reserve()
         self._start_key = None
         # After a start on a full disk, the log may still end in a partial record. ``make_room``
-        # records that loss and cuts the tail off, which has to precede any write.
+        # records that a write was lost, and cuts the partial record off. Both must precede any
+        # write.
         if self.wal.torn:
             self.write_stall.make_room()
 
@@ -492,8 +505,9 @@ class LSMEngine:
         self.log.sync()
 
     def reclaim(self) -> None:
-        """Begin to give the space of garbage back, if ``space`` asks for that: flush the memtable,
-        whose log holds garbage too, and purge the tables. Raises as ``apply`` does."""
+        """Begin to free the space of overwritten and deleted rows, if ``space`` says that this is
+        due. The memtable is flushed, because its log holds such rows too, and then the tables are
+        purged. Raises as ``apply`` does."""
         if share := self.space.purge_share:
             self.log.check()
             if self.store.view.rows:
@@ -515,9 +529,10 @@ class LSMEngine:
         self.write_stall.work_off()  # without background threads, this runs the due jobs
 
     def heal(self, ranges: Sequence[Range]) -> None:
-        """Lift the quarantine of these ranges, after their rows were written again or abandoned.
-        Rows that were not written again are deleted, because their values in older SSTables are out
-        of date. Other damage, and damage that is found from now on, stays in quarantine.
+        """Make these damaged key ranges readable again. Call it after their lost rows were written
+        again, or given up. Rows that were not written again are deleted, because their values in
+        older SSTables are out of date. Other damage, and damage that is found from now on, stays in
+        quarantine.
 
         Raises as ``apply`` does, and ``CorruptionError`` if more damage is found. The caller then
         retries.
@@ -599,8 +614,8 @@ class LSMEngine:
 
 @lru_cache(maxsize=16)
 def _path_of(directory: Path, kind: FileType, number: int) -> Path:
-    """The path of a numbered file. Writes wait while ``written_paths`` are checked, and to build a
-    ``Path`` takes longer than that check. So it is cached."""
+    """The path of a numbered file. It is cached because writes wait while the caller of
+    ``written_paths`` checks those files, and building a ``Path`` takes longer than that check."""
     return directory / file_name(kind, number)
 
 
@@ -670,7 +685,7 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
         "stalls": engine.write_stall.stalls,
         "stall_seconds": engine.write_stall.stall_seconds,
         "removal_failures": store.folder.removal_failures,
-        # Without the ends of the ranges: they are keys, which may be secrets.
+        # The bounds of the ranges are left out: they are keys, which may be secrets.
         "quarantined": [f"{lost.file}: {lost.reason}" for lost in view.lost],
         "bytes_cut": engine.bytes_cut,
         "files_damaged": engine.files_damaged,
@@ -679,7 +694,7 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
 
 
 def _rows(engine: LSMEngine) -> int:
-    """Rows minus deleted ones, as if every key were stored only once."""
+    """Estimate the number of live rows. The estimate assumes that no key was overwritten."""
     view = engine.store.view
     # A deletion marker counts twice: it is no row itself, and it hides an older one.
     rows = sum(meta.rows - 2 * meta.deletions for meta in view.tree.tables())

@@ -27,7 +27,7 @@ def read_or_fault(files: FileSystem, directory: Path, name: str) -> tuple[bytes,
     """The content of a file, or its fault.
 
     Raises:
-        OSError: a temporary error; the file may be readable later.
+        OSError: an error that may be temporary; the file may be readable later.
     """
     try:
         return files.read(directory / name), None

@@ -18,7 +18,7 @@ RESERVE: Final = "RESERVE"
 """Preallocated space, freed for the manifest when the disk is full."""
 
 SYNCED: Final = "SYNCED"
-"""Says how far the logs were on the disk."""
+"""Holds the position up to which the write-ahead logs have been synced to the disk."""
 
 TEMPORARY: Final = ".tmp"
 """Suffix of unfinished files, and of replaced tables that still have a reader. They are deleted
@@ -70,7 +70,8 @@ def numbers_of(kind: FileType, names: Iterable[str]) -> list[int]:
 
 
 def is_ours(name: str) -> bool:
-    """Whether the file is numbered or unfinished. Opening the store may delete such a file."""
+    """Whether the name is that of a numbered file of the store, or of one of its temporary files.
+    Opening the store may delete such a file."""
     final_name = name.removesuffix(TEMPORARY)
     if final_name == name:
         return parse_name(name) is not None

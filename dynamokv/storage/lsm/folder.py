@@ -29,12 +29,13 @@ _logger = get_logger("dynamokv.storage")
 
 class Folder:
     """A store's directory. A job leaves its new tables under temporary names that contain its
-    ``tag``, and ``adopt`` or ``discard`` takes them from there.
+    ``tag``, and ``adopt`` or ``discard`` then renames or deletes them.
 
     Attributes:
         next_number: the next unused file number.
         removal_failures: number of files that could not be deleted or renamed.
-        in_use: the table files that a view or a reader refers to, by their numbers.
+        in_use: the table files that a snapshot of the store or a reader still refers to, by their
+            numbers.
     """
 
     def __init__(self, files: FileSystem, directory: Path, open_files: OpenFiles) -> None:
@@ -93,15 +94,15 @@ class Folder:
                 _logger.warning("cannot delete the obsolete file %s: %s", path, error)
 
     def retire(self, numbers: Iterable[int]) -> None:
-        """Delete tables that have left the store, without taking them from their readers.
+        """Delete tables that have left the store, but let their current readers finish.
 
-        A file that can stay open is deleted at once. Any other waits for ``sweep`` under a
-        temporary name. If it kept its name, recovery could conclude that its compaction had not
-        finished.
+        A file that can stay open is deleted at once. Any other file is renamed to a temporary name,
+        and ``sweep`` deletes it later. If the file kept its name, recovery after a crash could
+        conclude that the compaction that replaced it had not finished.
         """
         for number in numbers:
             path = self.path(FileType.TABLE, number)
-            # This reference keeps the last reader from releasing the file before it is held.
+            # Keep a reference, so that the last reader cannot close the file before ``hold``.
             file = self.in_use.get(number)
             # ``hold`` keeps the file open for its readers, unless it is closed or too many are
             # held.
@@ -121,7 +122,7 @@ class Folder:
                 self.remove([path])
 
     def discard(self, tag: str, count: int) -> None:
-        """Delete finished SSTables that are no longer needed."""
+        """Delete the new SSTables of the job with this tag, instead of adopting them."""
         self.remove(self.directory / build_name(tag, index) for index in range(count))
 
     def set_aside(self, names: Iterable[str]) -> set[str]:

@@ -3,7 +3,8 @@ after damage.
 
 A crash may cut a file within a record, and a disk may damage any byte. A reader has to recognise
 both, and still find the valid records behind the damage. So each record has a checksum, and a
-*sequence*: its number in the history of the store. Each file has a random *salt*::
+*sequence*: its number in the history of the store. Each file has a *salt*, random bytes that seed
+its checksums::
 
     header = magic 8 bytes | version u16 | kind u16 | salt 8 bytes | sequence u64 | checksum u64
     record = checksum u64 | length u32 | type u8 | sequence u64 | payload
@@ -57,7 +58,7 @@ _TYPES: Final = frozenset({1, 2})  # the values of ``RecordType``
 
 
 class FileKind(IntEnum):
-    """The type of a file. Append-only numbers."""
+    """The type of a file. The numbers are stored, so they must never change or be reused."""
 
     WAL = 1
     TABLE = 2
@@ -65,14 +66,15 @@ class FileKind(IntEnum):
 
 
 class RecordType(IntEnum):
-    """The type of a record. Append-only numbers."""
+    """The type of a record. The numbers are stored, so they must never change or be reused."""
 
     BATCH = 1
     EDIT = 2
 
 
 class Header(NamedTuple):
-    """The start of a file. With a ``fault``, only ``salt`` may still be usable."""
+    """The start of a file. If it is damaged, ``fault`` says how. Then ``sequence`` is meaningless,
+    but ``salt`` may still be right."""
 
     salt: bytes
     sequence: int
@@ -90,8 +92,8 @@ class FramedRecord(NamedTuple):
 
 
 class Damage(NamedTuple):
-    """Bytes ``data[offset:end]`` without a valid record. If the search ``gave_up``, they may still
-    hold one."""
+    """Bytes ``data[offset:end]`` without a valid record. ``gave_up`` means that the search used up
+    its budget, so these bytes may still hold a valid record."""
 
     offset: int
     end: int
@@ -145,7 +147,8 @@ def scan(data: bytes, salt: bytes, lowest: int) -> Iterator[FramedRecord | Damag
     """All valid records after the header, in order, and the damaged stretches between them.
 
     ``lowest``: the smallest sequence that a record after damage can have. Values may contain copies
-    of older records, and this keeps them from passing for real ones.
+    of older records, and this bound keeps the search from mistaking such a copy for the next
+    record.
     """
     budget = SEARCH_BUDGET * len(data)
     offset = HEADER_BYTES
@@ -184,7 +187,7 @@ def _search(
 
     Every record contains a type, and then its sequence, which is less than 2**32 above ``lowest``.
     So the upper half of the sequence has one of two values. ``re`` finds these patterns at the
-    speed of C. Only there are length and checksum worth checking.
+    speed of C. Length and checksum are checked only where a pattern matches.
     """
     upper = lowest >> 32
     uppers = (half.to_bytes(4, "big") for half in (upper, (upper + 1) & 0xFFFFFFFF))

@@ -6,12 +6,13 @@ rewrites one table without its garbage. The estimates tell whether that is worth
 
 Rules:
 
-- A purge counts only tables as newer. A row of a memtable may be lost in a power cut, and the row
-  that it hid is then the valid one.
-- Samples are drawn by bytes, so a few large values weigh as much as they cost. They depend on the
-  tables alone, so an estimate changes only if the store does.
-- A table is always sampled at the same places, and remembers their keys. So an estimate reads
-  little but the new tables.
+- A purge removes a row only if a newer table hides it, not if only a memtable does. The row in the
+  memtable may be lost in a power cut, and the older row is then the valid one.
+- A row is sampled with a probability in proportion to its size, so a few large values count by the
+  space that they take. The choice of samples depends only on the tables, so an estimate changes
+  only if the store does.
+- A table is always sampled at the same places, and remembers their keys. So an estimate mostly
+  reads only from tables that are new since the last estimate.
 - Of a large value, only the first bytes are read (``head=True``).
 
 A *run* is a sequence of tables in key order that do not overlap: a level, or one table of level 0.
@@ -91,10 +92,11 @@ def share_of_store(view: View) -> float:
 
 
 def shares_worth_purging(view: View) -> tuple[float, float]:
-    """Two parts of ``share_of_store``: large rows, and small rows that were deleted.
+    """The shares of the tables that two kinds of garbage take: large rows that were overwritten or
+    deleted, and small rows that were deleted.
 
-    A row also counts as deleted if a value of at most half its size hides it, because a ring
-    deletes by writing a short tombstone. Raises as ``Table.get`` does.
+    A row also counts as deleted if a value of at most half its size hides it, because a member
+    deletes a key by writing a short tombstone. Raises as ``Table.get`` does.
     """
     large = small = 0
     memtables = list(view.memtables())
@@ -140,8 +142,9 @@ def _samples(view: View, tables: Sequence[TableMeta], total: int) -> Iterator[tu
     """The samples: each is a table, and a place in its bytes from 0 to 1."""
     for at, count in _spread(tables, total).items():
         number = tables[at].number
-        # Multiples of the golden ratio spread evenly, however many are taken. Equal distances could
-        # fall on every second row only. The table's number gives each table other places.
+        # Multiples of the golden ratio spread evenly, however many are taken. Places at equal
+        # distances could fall in step with a pattern of the rows, and hit only every second row.
+        # Starting at the table's number gives each table different places.
         for step in range(number, number + count):
             yield view.tables[number], step * _GOLDEN_RATIO % 1
 
@@ -163,7 +166,8 @@ def _is_unseen(
 
 
 def _newest_bytes(view: View, key: bytes) -> int:
-    """The size of a key's value, or of its head; 0 if it has none."""
+    """The size of a key's newest value; 0 if it has none. Of a large value, only the first bytes
+    may be read and counted."""
     for memtable in view.memtables():
         if key in memtable.rows:
             return len(memtable.rows[key] or b"")
@@ -172,7 +176,8 @@ def _newest_bytes(view: View, key: bytes) -> int:
 
 
 def _spread(tables: Sequence[TableMeta], count: int) -> Counter[int]:
-    """How many of ``count`` samples each table gets for its size, by its position."""
+    """Divide ``count`` samples among the tables in proportion to their sizes. The result maps an
+    index in ``tables`` to a number of samples."""
     ends = list(accumulate(table.size_bytes for table in tables))
     parts = range(count if tables else 0)
     return Counter(bisect_right(ends, (part + 1 / 2) / count * ends[-1]) for part in parts)

@@ -44,7 +44,7 @@ _KIND = Struct(">H")
 
 
 def inspect(path: Path, *, rows: bool = False) -> Iterator[str]:
-    """Describe a file of a store, line by line. Each fault has a line that begins with ``DAMAGE``.
+    """Describe a file of a store, line by line. Each fault has a line that begins with "DAMAGED".
 
     ``rows``: print every row as well.
 
@@ -73,8 +73,9 @@ def inspect(path: Path, *, rows: bool = False) -> Iterator[str]:
 
 
 def _numbered(path: Path, data: bytes, rows: bool) -> Iterator[str]:
-    # The name tells the type. If the file was renamed, the header does, even a damaged one.
-    # There, the kind follows the magic and the two bytes of the format version.
+    # The file's name tells its kind. If the file was renamed, take the kind from its header, even
+    # if that is damaged. In the header, the kind follows the magic and the two bytes of the format
+    # version.
     kind_in_header = _KIND.unpack_from(data, len(MAGIC) + 2)[0] if len(data) >= HEADER_BYTES else 0
     named = {"wal": FileKind.WAL, "table": FileKind.TABLE, "manifest": FileKind.MANIFEST}
     kind = named.get(path.name.partition("-")[0])
@@ -159,8 +160,8 @@ def _meta(meta: TableMeta) -> str:
 
 def _table(path: Path, data: bytes, rows: bool) -> Iterator[str]:
     """Describe an SSTable by its own properties, because the manifest is another file."""
-    # A ``TableFile`` needs the manifest's entry. A blank one is enough to read the properties, from
-    # which the real one is then made.
+    # A ``TableFile`` needs the manifest's entry. A blank entry is enough to read the table's
+    # properties, from which the real entry is then made.
     unknown_meta = TableMeta(
         number=0,
         size_bytes=len(data),

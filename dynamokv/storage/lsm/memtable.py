@@ -1,13 +1,14 @@
 """Memtable: the newest rows, in memory, until they are flushed to an SSTable.
 
-A dict, not a skip list, because a ring mostly reads single keys. One thread writes and any thread
-reads, without a lock: to read or set one key is atomic with and without the GIL. To iterate is not,
-so the keys are also listed for scans and walks.
+The rows are in a dict, not a skip list, because most reads are of single keys. One thread writes
+and any thread reads, without a lock: to read or set one key is atomic with and without the GIL.
+Iterating over a dict is not atomic, so the keys are also kept in lists, which range reads use.
 
-They are listed in groups, by their first bytes, which name the partition of a row. A reader sorts
-only the groups in its range, so writes do not pay for an order that nobody needs. A group takes
-up to 1,024 keys. Further keys go to ``_overflow``, which is sorted as they are written. Otherwise
-the first walk of a wide partition would hold up the event loop.
+There is one list, or *group*, for all keys with the same first bytes, which name the partition of a
+row. A reader sorts only the groups in its range, so writes do not pay for an order that nobody
+needs. A group takes up to 1,024 keys. Further keys go to ``_overflow``, which is sorted as they are
+written. Otherwise the first range read in a partition with very many keys would hold up the event
+loop while it sorts them.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class Memtable:
     Attributes:
         rows: the newest value of each key. ``None`` is a deletion marker, which hides older tables.
         size_bytes: memory in use.
-        deletions: how many deletion markers it has taken.
+        deletions: how many deletion markers were written to this memtable.
         logs: the closed write-ahead logs that hold the same rows. The log that is still growing is
             not included.
     """
@@ -83,7 +84,8 @@ class Memtable:
                 added -= len(rows[key] or b"")
             else:
                 added += ROW_OVERHEAD_BYTES + len(key)
-                # Listed first, so that a scan in another thread finds each row that a get has seen.
+                # Add the key to its list before the dict. Otherwise a scan in another thread could
+                # miss a row that a get has already returned.
                 if len(group := self._groups[key[:PREFIX_BYTES]]) < GROUP_KEYS:
                     group.append(key)
                 else:
@@ -105,7 +107,8 @@ class Memtable:
         return [*chain.from_iterable(self.scan(start, end))]
 
     def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
-        """The same rows, one by one and from either end. Later writes may show."""
+        """The rows with start <= key < end, one by one and from either end. Unlike ``scan``, it may
+        show writes that happen after this call."""
         rows = self.rows
         return ((key, rows[key]) for key in self._keys(start, end, reverse=reverse) if key in rows)
 

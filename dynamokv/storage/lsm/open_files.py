@@ -3,12 +3,14 @@
 Rules:
 
 - Eviction closes nothing. It drops the cache's reference, and the last reference closes the file.
-  So a descriptor is never closed, and its number reused, under a thread that reads from it.
-- No lock is taken, because a signal handler may read. Each change is one atomic dict operation.
-  An ``OrderedDict`` would not do, because its operations are not atomic: other threads run while a
-  replaced file is closed.
-- The file that was opened first is evicted first. To open it again takes microseconds, which is
-  less than it would cost to note every read.
+  So a descriptor is never closed while a thread reads from it. Otherwise that thread could read
+  another file that has got the same descriptor number.
+- No lock is taken, because a signal handler may read from the store, and would deadlock if it had
+  interrupted the holder of the lock. Each change is one atomic dict operation. An ``OrderedDict``
+  would not do, because its operations are not atomic: other threads run while a replaced file is
+  closed.
+- The file that was opened first is evicted first. Opening it again takes microseconds, which costs
+  less than tracking which file was read least recently.
 """
 
 from __future__ import annotations
@@ -47,7 +49,8 @@ class OpenFiles:
             except OSError as error:
                 if error.errno not in NO_DESCRIPTOR or not self.cached:
                     raise
-                # The application has taken all descriptors. Reads go on with those of the cache.
+                # The application has taken all descriptors. Free one of the cache's own, and try
+                # again.
                 self._evict()
             else:
                 return file

@@ -2,17 +2,18 @@
 store.
 
 A member may be killed at any moment, and its disk may lose or damage any file. The store still has
-to open, because other owners can repair it. But it must never hide that writes are missing. So an
-opening reads all files, reports what is lost, and then starts afresh with a new log and manifest.
+to open, because the other members that own the same keys can then repair it. But the store must
+never hide that writes are missing. So an opening reads all files, reports what is lost, and then
+starts afresh with a new log and manifest.
 
 The files:
 
 - The manifest lists the SSTables by level (the ``tree``), and ``CURRENT`` names the manifest.
 - The write-ahead logs hold the rows that are in no table yet. A *sequence* is the position of a
   write in them.
-- The log's ``mark`` has the sequence up to which the logs were synced. It tells a log that has lost
-  its end from one whose last write was interrupted. Its flag ``damaged`` stays set until the member
-  has handled the damage.
+- The log's ``mark`` has the sequence up to which the logs were synced. With it, recovery can
+  distinguish a log that has lost synced records at its end from a log whose last write was merely
+  interrupted. The mark's flag ``damaged`` stays set until the member has handled the damage.
 - ``RESERVE`` keeps some disk space free for the manifest.
 
 The keys of a damaged or missing table are put in quarantine: reads of them fail, until the member
@@ -23,17 +24,17 @@ Rules:
 - All reading comes first. So an opening that fails has changed nothing.
 - The rows of the logs are flushed to a new table, and a new manifest lists it. Only then are old
   files deleted and damaged ones set aside. So a crash in between restarts from the same files.
-- The manifest records a data loss before its evidence is deleted. The application may crash before
-  it has handled the loss, and the next opening then reports it again.
+- The manifest records a data loss before the damaged files that reveal the loss are removed. The
+  application may crash before it has handled the loss, and the next opening then reports it again.
 - No existing file is appended to. After a failed sync, the page cache shows data that the disk does
   not have, and a second sync reports success (Rebello et al., "Can Applications Recover from fsync
-  Failures?", USENIX ATC 2020). So data that must be durable is written again.
+  Failures?", USENIX ATC 2020). So data that must be durable is written again, to a new file.
 - The exception is a disk without room for a new table. Then the store continues in its old log, so
   that it can at least be read. If that log ends in a partial record, the first write that finds
   room records the loss and cuts that record off.
-- Damage never prevents an opening. It fails only for a disk that is too full for a repair, a
-  directory that is locked or belongs to other software, a file of a newer version, or a disk error
-  that may be temporary.
+- Damage alone never prevents an opening, which fails only in these cases: the disk is too full for
+  a repair; the directory is locked, or belongs to other software; a file has a newer format
+  version; or the disk reports an error that may be temporary.
 """
 
 from __future__ import annotations
@@ -83,7 +84,7 @@ from dynamokv.storage.lsm.wal.recovery import FoundLogs, recover_logs
 from dynamokv.util.logs import get_logger
 
 FAULTS_LOGGED_MAX: Final = 20
-"""Faults that get a log line each. A file can hold millions, and the first ones are enough."""
+"""At most this many faults are logged one by one. A file can hold millions."""
 
 _logger = get_logger("dynamokv.storage")
 
@@ -101,7 +102,8 @@ def _faults_of(
     if has_tables and not has_manifest:
         faults.append(FileFault(CURRENT, 0, "the data directory has SSTables but no manifest"))
     elif logs.rows and not has_manifest:
-        # A new store has its manifest before its first row; a checkpoint gets it last.
+        # A new store writes its manifest before its first row. So the manifest was lost, or this is
+        # an unfinished checkpoint, whose manifest is written last.
         reason = "the write-ahead logs contain rows, but there is no manifest"
         faults.append(FileFault(CURRENT, 0, reason))
     if faults == [NO_CURRENT] and not (has_tables or tree.tables() or logs.rows):
@@ -224,8 +226,8 @@ class Opening:
     def _adopt_orphans(
         self, manifest: FoundManifest, table_numbers: list[int], faults: list[FileFault]
     ) -> LevelTree:
-        """The tree, with the tables that lost edits may have added. Damage that this reveals is
-        appended to ``faults``."""
+        """The tree, with the unlisted tables that may have been added by edits that the manifest
+        has lost. Damage that this reveals is appended to ``faults``."""
         known = {meta.number for meta in manifest.tree.tables()}
         orphans: list[Orphan] = []
         for number in table_numbers:
@@ -327,13 +329,14 @@ class Opening:
 
     def _start_new_log(self, tree: LevelTree, tables: dict[int, Table], logs: FoundLogs) -> None:
         """Start a new log, and a new manifest that lists the current tables."""
-        # Higher than any sequence in use, even if logs are lost. So every later write is newer than
-        # any table.
+        # Continue with a sequence that is higher than any in use, even if logs are lost. So every
+        # later write is newer than any table.
         sequences = [meta.last_sequence + 1 for meta in tree.tables()]
         self._log.sequence = max([logs.sequence, self._wal.mark.sequence, *sequences])
-        # A log's header says that all batches below a sequence are on the disk. Here that is sure
-        # only for those in tables: after a failed sync, the old logs may be in the page cache only.
-        # If the header claimed more, a power cut before the new manifest would look like damage.
+        # A log's header says that all batches below a sequence are on the disk. Here that is
+        # certain only for the batches that the old manifest lists as flushed: after a failed sync,
+        # the old logs may be in the page cache only. If the header claimed more, a power cut before
+        # the new manifest would look like damage.
         log_number = self._folder.take_number()
         self._with_reserve(lambda: self._wal.begin(log_number, proven=tree.sequence))
         edit = TreeEdit(
@@ -349,8 +352,9 @@ class Opening:
         self, tree: LevelTree, tables: dict[int, Table], manifest: FoundManifest, logs: FoundLogs
     ) -> None:
         """On a full disk, append to the existing log and manifest, after their last valid records.
-        A torn tail is then the only evidence of a loss, because recording it elsewhere needs space.
-        So the tail stays until there is room (``WriteStall.make_room``)."""
+        If the log ends in a partial record, that record is the only evidence of a loss, because
+        recording the loss in the manifest needs space. So the partial record stays until there is
+        room (``WriteStall.make_room``)."""
         active = Memtable(logs.rows)
         *active.logs, last = logs.logs
         self._store.manifest.resume(
@@ -388,7 +392,8 @@ class Opening:
     def _install_tables(
         self, tree: LevelTree, tables: dict[int, Table], level: int, outcome: Outcome, tag: str
     ) -> LevelTree:
-        """Name the finished tables of a job, open them, and add them to the tree."""
+        """Give the finished tables of a job their final names, open them, and add them to the
+        tree."""
         if isinstance(outcome, JobFailed):
             kind = DiskFull if outcome.full else StorageError
             raise kind(f"crash recovery of the data directory failed: {outcome.reason}")

@@ -10,8 +10,8 @@ from dynamokv.errors import ConfigError
 from dynamokv.limits import KiB, MiB
 
 BLOCK_BYTES_MAX: Final = 32 * KiB
-"""A block is closed when it reaches this size. So only a block with a very large row needs offsets
-of more than two bytes."""
+"""The largest allowed ``block_bytes``. With this bound, only a block with a very large row needs
+offsets of more than two bytes."""
 
 
 class Compaction(Enum):
@@ -48,8 +48,8 @@ class LSMOptions:
     larger one writes less, a smaller one restarts faster."""
 
     cache_bytes: int = 64 * MiB
-    """Row cache and block cache, with the tables' indexes and Bloom filters, which take up to half.
-    If they need more, they are read in parts."""
+    """The memory for the row cache, the block cache, and the tables' indexes and Bloom filters.
+    Indexes and filters take up to half of it. If they need more, they are read in parts."""
 
     open_tables_max: int = 0
     """Number of tables that keep a file descriptor; 0: a quarter of the process's limit, up to
@@ -91,10 +91,11 @@ class LSMOptions:
 
     merge_bytes_per_second: int = 128 * MiB
     """Limit for reads and writes of compactions together; 0: no limit. It is lifted while level 0
-    has twice ``merge_tables`` tables."""
+    has at least twice ``merge_tables`` tables."""
 
     scrub_seconds: float = 0.0
-    """Interval at which every table is verified, besides a member's scrub of its rows; 0: never."""
+    """Interval at which every table is verified; 0: never. This is in addition to the member's own
+    periodic check of its rows."""
 
     def __post_init__(self) -> None:
         for name, value, kind in (
@@ -127,8 +128,9 @@ class LazyOptions(LSMOptions):
     Tables of large rows stay in level 0, in the order of their age, and a *purge* rewrites single
     tables without their deleted rows.
 
-    A cache evicts mostly old rows. So its garbage gathers in the oldest tables, and a purge frees
-    them almost without writing. Compactions would spread it over all tables.
+    This suits a store that is used as a cache, which evicts mostly old rows. The deleted rows then
+    gather in the oldest tables, and a purge frees those tables almost without writing. Compactions
+    would spread the deleted rows over all tables.
     """
 
     __slots__ = ()

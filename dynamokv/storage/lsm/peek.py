@@ -1,9 +1,10 @@
 """Reading single rows of a store that is not open, without changing any file.
 
-Opening a store flushes its logs and writes a new manifest, in the formats of this release. If the
-member then found that it may not run this release, the previous release might no longer be able to
-open the store. So a starting member first looks at the ring's record in the closed store. Damage is
-not repaired, and a result may then be outdated.
+Opening a store flushes its logs and writes a new manifest, in the formats of this release. A member
+might find only afterwards that its ring does not allow this release, and the previous release might
+then be unable to open the store. So a starting member first reads the ring record, which describes
+the ring, from the closed store. This module repairs no damage, so a value from a damaged store may
+be outdated.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from dynamokv.storage.lsm.wal.recovery import recover_logs
 
 
 class ClosedStore:
-    """The rows in a directory. It and its methods raise ``StorageError`` or ``OSError``."""
+    """Reads the rows of the closed store in a directory. The constructor and the methods may raise
+    ``StorageError`` or ``OSError``."""
 
     def __init__(self, files: FileSystem, directory: Path) -> None:
         self._files = files

@@ -1,8 +1,9 @@
 """Finds which keys of a damaged SSTable are really lost. Those are put in *quarantine*: reads of
 them fail, until the member has copied them from other owners.
 
-A key that a newer table holds is not lost, whatever the damaged part held. For the other keys, what
-older tables hold is out of date. It must not reappear, so it is deleted when the quarantine ends.
+A key that a newer table holds is not lost, whatever the damaged part held. For the other keys, any
+values in older tables may be out of date. Those values must not reappear, so they are deleted when
+the quarantine ends.
 """
 
 from __future__ import annotations
@@ -15,8 +16,9 @@ from dynamokv.storage.lsm.sstable.table import LargeValues, Table, TableDamaged
 from dynamokv.storage.lsm.tree import LOST_MAX, LevelTree, LostRange, around, newer_than
 
 KNOWN_MAX: Final = LOST_MAX // 2
-"""Bound on the quarantined ranges that this module makes. The rest of ``LOST_MAX`` is for ranges
-that later writes split."""
+"""Bound on the quarantined ranges that this module makes: half of the ``LOST_MAX`` that a store may
+have. The other half is left free because a later write into a quarantined range splits that range
+in two."""
 
 
 def without_known(

@@ -5,7 +5,7 @@ Invariants:
 
 - Nothing is appended after a partial record. The record is cut off first, and the cut is synced.
   Otherwise recovery would take the rest of the file for damage.
-- If that fails, and after any failed sync, ``failure`` is set permanently and every later write is
+- If that cut fails, or if any sync fails, ``failure`` is set permanently and every later write is
   refused. A failed sync is never retried: the kernel may have dropped the pages, and would report
   success.
 """
@@ -37,7 +37,8 @@ def storage_error(doing: str, error: OSError) -> StorageError:
     # this error. Then it is no fault of the disk, and is raised again as it is.
     raise_interrupt(error)
     kind = DiskFull if error.errno in FULL else StorageError
-    # ``whose`` names the other user who owns the file, if that is the cause, and is else empty.
+    # If access was denied because another user owns the file, ``whose`` names that user. Otherwise
+    # it returns an empty string.
     cure = (
         " (raise ulimit -n, or close some files)" if error.errno in NO_DESCRIPTOR else whose(error)
     )
@@ -169,7 +170,8 @@ class RecordWriter:
         with self._sync_lock:
             try:
                 file.truncate(self.size_bytes)
-                # Without this sync, a power cut could bring back a record that was whole.
+                # Without this sync, a power cut could undo the truncation, and bring back a
+                # complete record whose write was reported as failed.
                 file.sync()
             except OSError as error:
                 raise self.fail("truncating the log after a failed write", error) from (
@@ -187,8 +189,8 @@ class RecordWriter:
         Raises:
             StorageError: the writer has failed. Unsynced records may be on the disk or not.
         """
-        # The kernel reports an error once per open file. Of two concurrent syncs, one would miss
-        # it.
+        # The kernel reports an error only once for an open file. Without the lock, one of two
+        # concurrent syncs would miss the error, and report success.
         with self._sync_lock:
             self.check()
             if not self.unsynced or self._file is None:

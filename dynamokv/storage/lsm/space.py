@@ -6,19 +6,21 @@ files is no good measure either, because it does not fall after a deletion. So t
 how much of its files is still needed, and counts as full while some space is left.
 
 *Garbage* is the overwritten and deleted rows that the files still hold, and *data* is the rest. A
-*purge* is the background job that rewrites SSTables without their garbage. The *room* is what a
-setting, the volume or a disk quota allows the files, whichever is least::
+*purge* is the background job that rewrites SSTables without their garbage. The *room* is the space
+that the files may take. A setting, the volume and a disk quota may each restrict it, and the
+smallest applies. The room is divided into a part for data, up to the *limit*, and the *headroom*::
 
     0                                  limit            limit + headroom
     | data                             | garbage, repair and compactions |
 
 The *capacity* of a volume is its free space plus the store's files. The *cache bound* is the size
-near which the member evicts cache entries. It may be below the limit, to leave space to others.
+near which the member evicts cache entries. It may be below the limit, to leave space to other
+programs.
 
 Rules:
 
 - The store is full when its data reaches the limit.
-- Garbage does not count as data, so a deletion makes room before its space has returned.
+- Garbage does not count as data, so a deletion makes room even before a purge has shrunk the files.
 - The headroom on a volume is at most 1 GiB, and at most half of the capacity. A fixed share of the
   volume would not do: a large disk may be mostly used by other programs, and still have all the
   space that a small store needs.
@@ -26,14 +28,15 @@ Rules:
 
 A purge is due in three cases:
 
-1. Garbage takes a quarter of the headroom (``measure``). The same holds near the cache bound, or
-   garbage would take the space that this bound leaves to the application.
+1. The files exceed the limit by a quarter of the headroom, and at least that much is garbage
+   (``measure``). If the share of garbage is worth a purge, the cache bound counts in place of the
+   limit. Otherwise garbage would take the space that the cache bound leaves to the application.
 2. Writes have paused after deletions (``_check_garbage``).
-3. Writes go on, and deleted rows and old large values take a fifth of the files (the same method).
-   Overwritten small rows are left to the compactions that their writes cause, and so is garbage
-   that is small compared with the write rate. To purge those would add much work, and free little
-   for long. Nor is a purge due while partitions move in or out, or each step of the move would
-   rewrite the tables.
+3. Writes go on, and deleted rows and old large values take a fifth of the files (also
+   ``_check_garbage``). Overwritten small rows are left to the compactions that their writes cause,
+   and so is garbage that is small compared with the write rate. Purging either kind would add much
+   work, and the freed space would soon fill again. Nor is a purge due while partitions move in or
+   out, because each step of the move would rewrite the tables.
 
 Threads: the store's sync thread calls ``tick``, so no request waits for the volume's figures. Any
 thread may call ``measure``.
@@ -74,7 +77,8 @@ VOLUME_HEADROOM_BYTES_MAX: Final = 1024 * MiB
 """Enough for any compaction."""
 
 SMALL_DISK_BYTES: Final = 2048 * MiB
-"""Logs and compactions of the usual sizes could fill this much space."""
+"""With this capacity or less, the sizes of logs and tables are scaled down, because logs and
+compactions of the usual sizes could fill the volume."""
 
 NEAR: Final = 7 / 8
 """Below this share of the cache bound, garbage counts as data: an estimate would cost reads."""
@@ -83,13 +87,13 @@ MEASURES: Final = 64
 """The store is measured whenever it has written 1/64 of its headroom."""
 
 CALM_MEASURES: Final = 4
-"""Replaces ``MEASURES`` while the writes can neither have filled the store nor have made a purge
-due (``_is_calm``)."""
+"""The store is measured only whenever it has written 1/4 of its headroom, as long as the writes
+cannot have filled the store or made a purge due (``_is_calm``)."""
 
 QUIET_SECONDS: Final = 1.0
 QUIET_BYTES: Final = 32 * KiB
-"""Writes have paused if the log grew by less than ``QUIET_BYTES`` in ``QUIET_SECONDS``. A member
-never stops writing altogether."""
+"""Writes have paused if the log grew by less than ``QUIET_BYTES`` in ``QUIET_SECONDS``. The
+threshold is above zero because even an idle member writes a little."""
 
 QUIET_SHARE: Final = 1 / 8
 QUIET_GARBAGE_BYTES: Final = 1 * MiB
@@ -98,8 +102,9 @@ QUIET_GARBAGE_BYTES: Final = 1 * MiB
 
 TRAFFIC_SHARE: Final = 1 / 5
 """While writes go on, garbage is purged if it is this share of the files. A purge then writes at
-most four bytes for each one that it frees. Deleted small rows count half if at least as many bytes
-have been written since the last purge, as in a queue."""
+most four bytes for each one that it frees. Deleted small rows count only half if the bytes written
+since the last purge are at least as many as those rows take. That is typical of a queue, which
+writes as much as it deletes."""
 
 TRAFFIC_SECONDS: Final = 20.0
 """While writes go on, the garbage must also exceed what is written in this time."""
@@ -116,19 +121,21 @@ ROOMY_SAMPLE_SECONDS: Final = 60.0
 every ``ROOMY_SAMPLE_SECONDS``."""
 
 SAMPLED_BYTES_MIN: Final = 256 * KiB
-"""A smaller store fits anywhere, and needs no sample."""
+"""A smaller store is not sampled for ``lasting_bytes``, because it is too small to matter."""
 
 ESTIMATED_BYTES_PER_SECOND: Final = 256 * MiB
 ESTIMATE_SECONDS_MAX: Final = 60.0
-"""Two estimates are a second apart for each 256 MiB of files, up to a minute. Each takes over a
-hundred random reads, which a large store with a few deletions would otherwise make every second."""
+"""Two estimates are a second apart for each 256 MiB of files, up to a minute. Each estimate takes
+over a hundred random reads. Without this interval, a large store with a few deletions would make
+those reads every second."""
 
 TABLE_SHARE: Final = 1 / 16
 """A purge rewrites the tables that have at least this share of garbage. The threshold is lower if
 the store as a whole has little garbage."""
 
 QUICK_SHARE: Final = 1 / 4
-"""Replaces ``TABLE_SHARE`` in a small space, where purges are frequent, while no write waits."""
+"""The threshold that replaces ``TABLE_SHARE`` in a small space, where purges are frequent. It does
+not apply while a write waits for room."""
 
 _OUR_FILE_PREFIXES: Final = ("wal-", "table-", "manifest-", "build-")
 
@@ -150,11 +157,11 @@ class Room:
         headroom_bytes: the part that is not for data.
         bound: what an error says if the store has reached ``bytes_max``.
         volume: what an error says if the store has filled its file system.
-        is_enforced: writers wait for a purge when garbage takes half of the headroom. Otherwise
-            garbage beyond that counts as data.
+        is_enforced: writers wait for a purge when garbage takes half of the headroom. If False,
+            writers do not wait, and garbage beyond half of the headroom counts as data.
         is_evictable: whether a row is a cache entry.
         start_key: the key of the row that a member has to write before it can serve. On a full
-            disk, its first write gets a part of the manifest's reserve.
+            disk, a part of the manifest's reserve file is freed for the first write of that row.
     """
 
     bytes_max: float = inf
@@ -205,10 +212,11 @@ class Space:
     Attributes:
         limit_bytes, headroom_bytes: as in the picture above.
         bound: describes for errors what sets the limit: a setting, the volume or a quota.
-        free_bytes: of the volume.
-        cache_bound: its size, and whether other programs have made it small.
+        free_bytes: the free space of the volume.
+        cache_bound: the size of the cache bound, and whether other programs have made it small.
         full: ``bound`` while the data has reached the limit; otherwise ``None``.
-        purge_share: if a purge is due, the share of garbage of the tables to rewrite; else 0.
+        purge_share: if a purge is due, the least share of garbage for which a table is rewritten.
+            If no purge is due, 0.
         on_garbage: called by ``tick`` while a purge is due. It has to make the writing thread call
             ``LSMEngine.reclaim``.
     """
@@ -248,7 +256,7 @@ class Space:
         # do not throttle the purges and compactions that follow a move of partitions.
         jobs.free_bytes = self._free_bytes_now
         jobs.is_cramped = lambda: bool(self.is_near or self.scarce_bytes or room.is_enforced)
-        # The data that is no cache entry, and the tree of tables in which that was estimated.
+        # The estimated size of the unevictable data, and the tree of tables at that estimate.
         self._unevictable_bytes = 0.0
         self._unevictable_tree: object = None
         self.on_garbage: Callable[[], object] = lambda: None
@@ -259,8 +267,8 @@ class Space:
         self._measured_bytes = 0.0
         self._written_bytes = 0  # the log's ``written_bytes`` at the last measurement
         self._replaced_bytes = 0  # the size of the rows that writes have hidden since then
-        # Each measured size minus ``_written_bytes``. Adding the log's present ``written_bytes``
-        # gives an up-to-date size without another measurement.
+        # The measured size of files, used space and data, each minus ``_written_bytes``. Adding the
+        # log's present ``written_bytes`` gives an up-to-date size without another measurement.
         self._files_offset = self._used_offset = self._data_offset = 0.0
         # The time of the last check for a pause in the writes, and the log's written bytes then.
         self._checked_at = -inf
@@ -286,13 +294,14 @@ class Space:
 
     @property
     def files_bytes(self) -> float:
-        """About the size of the files, at no cost."""
+        """About the size of the files, computed without any I/O."""
         return self._files_offset + self._log.written_bytes
 
     @property
     def used_bytes(self) -> float:
-        """What counts against the limit: the data, and unless ``Room.is_enforced`` also garbage
-        beyond half of the headroom. All writes since the last measurement count as new data."""
+        """The bytes that count against the limit. The data always counts. Garbage beyond half of
+        the headroom counts too, unless ``Room.is_enforced``. All writes since the last measurement
+        count as new data."""
         return self._used_offset + self._log.written_bytes
 
     @property
@@ -313,8 +322,8 @@ class Space:
         """The capacity, rounded to a power of two, if it is too small for the store's sizes of logs
         and tables; otherwise 0. The engine then scales these sizes down."""
         total, capacity = self._volume or (inf, inf)
-        # A store with an enforced room has chosen its sizes for a small space already. They still
-        # suit while it can have more than half of the volume.
+        # With ``Room.is_enforced``, the store's sizes were already chosen for a small volume. They
+        # need no further scaling while the capacity is more than half of the volume.
         is_sized = self._room.is_enforced and capacity > total / 2
         return 0 if is_sized or capacity > SMALL_DISK_BYTES else 1 << round(log2(capacity))
 
@@ -334,8 +343,9 @@ class Space:
         self._read_volume()
         self.measure()
         if self._volume and self.data_bytes > self.cache_bound.bytes:
-            # The volume was larger when this data was written, and may have shrunk since, as on
-            # ZFS. Assume a size that is larger in proportion, so that the loss counts as crowding.
+            # There is more data than the cache bound allows, so there was more space when it was
+            # written. On ZFS, a volume shrinks when other datasets fill the pool. Assume a
+            # proportionally larger volume, so that the missing space counts as taken by others.
             self._total_bytes *= self.data_bytes / self.cache_bound.bytes
             self._read_volume()
             self.measure()
@@ -348,7 +358,7 @@ class Space:
 
     def note_write(self, replaced_bytes: int = 0) -> None:
         """Measure if enough has changed. ``replaced_bytes``: the size of the rows that the write
-        hid."""
+        has overwritten or deleted."""
         self._replaced_bytes += replaced_bytes
         changed_bytes = self._log.written_bytes - self._written_bytes + self._replaced_bytes
         if changed_bytes * MEASURES < self.headroom_bytes:
@@ -365,7 +375,7 @@ class Space:
         return self.is_near and self.used_bytes < limit and not (self.full or may_purge)
 
     def tick(self) -> None:
-        """Follow the volume and the store, and ask for a purge if one is due."""
+        """Update the figures of the volume and the store, and ask for a purge if one is due."""
         self._read_volume()
         now = self._clock()
         written_bytes = self._log.written_bytes
@@ -426,11 +436,11 @@ class Space:
     def _purge_if_too_large(
         self, data_bytes: float, files_bytes: int, needed_bytes: int, cache_bytes: float
     ) -> None:
-        """Make a purge due if garbage carries the files a quarter of the headroom beyond their
-        bound, counting a write that needs ``needed_bytes``."""
+        """Make a purge due if garbage makes the files exceed their bound by a quarter of the
+        headroom. The ``needed_bytes`` of a waiting write are added to the size of the files."""
         garbage_bytes = files_bytes - data_bytes
         # At the cache bound, a purge must be worth its cost: it needs a minimum share of garbage.
-        # With less, the files may grow beyond the limit first.
+        # With less garbage, the bound is the limit instead, so the purge comes later.
         is_worthwhile = garbage_bytes >= files_bytes * TABLE_SHARE
         bound_bytes = cache_bytes if is_worthwhile else self.limit_bytes
         excess_bytes = files_bytes + needed_bytes - bound_bytes
@@ -440,13 +450,15 @@ class Space:
 
     def check_cache_entries(self, batch: Sequence[Row]) -> None:
         """Raise ``DiskFull`` if these rows would bring cache entries far beyond the limit. A full
-        member gets no new writes, but repair would still fill its volume to the last byte."""
+        member gets no new writes, but the copies that other members send to repair it would still
+        fill its volume to the last byte."""
         is_beyond = self.data_bytes >= self.limit_bytes + self.headroom_bytes / 4
         if is_beyond and self.cache_bound.is_crowded and any(map(self._room.is_evictable, batch)):
             raise self.bound.refusal()
 
     def _cache_bytes(self, files_bytes: int) -> float:
-        """Compute the cache bound. It rises above the data that cannot be evicted."""
+        """Compute the cache bound. It is raised if the data that cannot be evicted needs more
+        space, but never above the limit."""
         volume = self._volume
         view = self._store.view
         limit = self.limit_bytes
@@ -495,7 +507,7 @@ class Space:
                 files_bytes - self._estimate_data_bytes() if files_bytes >= least_bytes else 0
             )
         elif state != self._estimated_state:
-            # Any other change: only the garbage counts that compactions will not soon remove.
+            # Any other change: count only the garbage that compactions will not soon remove.
             rate = 0 if is_quiet else (written - self._estimated_bytes) / seconds
             least_bytes = max(least_bytes, files_bytes * TRAFFIC_SHARE)
             traffic_bytes = rate * TRAFFIC_SECONDS
@@ -548,8 +560,9 @@ class Space:
             self._lasting_share = min(1, lasting / data)
 
     def _bytes_worth_purging(self, view: View) -> float:
-        """The garbage that counts while writes go on: old large values, deleted small rows, and in
-        the log the bytes by which its memtable has shrunk."""
+        """The garbage that counts while writes go on: old large values, deleted small rows, and
+        garbage in the current log. The log's garbage is estimated as the bytes by which its
+        memtable has shrunk from its peak."""
         large_share = small_share = 0.0
         with suppress(StorageError, OSError):  # reads and scrubs report the damage
             large_share, small_share = garbage.shares_worth_purging(view)
@@ -561,8 +574,8 @@ class Space:
         return large_bytes + small_bytes + in_log
 
     def _want_purge(self, data_bytes: float, files_bytes: int, *, is_quick: bool = False) -> None:
-        """Make a purge due, unless one runs. A quick one rewrites only the tables with the most
-        garbage."""
+        """Make a purge due, unless one is running. With ``is_quick``, the purge rewrites only the
+        tables with the most garbage."""
         if not self._jobs.is_purging:
             share = 1 - data_bytes / files_bytes
             self.purge_share = min(QUICK_SHARE, share) if is_quick else min(TABLE_SHARE, share / 2)
@@ -604,11 +617,13 @@ class Space:
         if total:
             headroom = min(room.headroom_bytes, VOLUME_HEADROOM_BYTES_MAX)
             # The output of a running compaction takes free space for a moment only, so it belongs
-            # to the capacity. Only the directory shows it, which is listed if space is short.
+            # to the capacity. The store's own count lacks that output, so the directory is listed
+            # to find it, but only if space is short.
             in_directory_bytes = _bytes_in(directory) if free < 2 * headroom else 0
             size = self._storage_bytes()
             refusals = self._log.quota_refusals + self._jobs.quota_refusals
-            # On tmpfs a probe takes memory, so it stays within the bound too.
+            # The quota probe (see below) allocates space, which on tmpfs is memory. So the probe
+            # must stay within ``bytes_max`` too.
             probe_bytes_max = min(headroom, max(room.bytes_max - size, 0))
             is_full = self.full is QUOTA
             # A quota is found by a *probe*, which tries to allocate space. ``follow`` makes one if

@@ -6,7 +6,7 @@ compaction  merges SSTables (a ``Merge``), or moves one to the next level unchan
 purge       rewrites one SSTable without its overwritten and deleted rows
 salvage     replaces a damaged SSTable by its readable rows
 scrub       verifies an SSTable
-upgrade     rewrites an SSTable whose large index is not partitioned, and slow to read
+upgrade     rewrites an SSTable whose large index is slow because it is not partitioned
 =========== ========================================================================
 
 There are two kinds of job, each with a thread of its own (``job_threads``). Flushes are the kind
@@ -16,10 +16,11 @@ Rules:
 
 - Flushes run oldest first, one at a time, and so do compactions. A flush never waits for a
   compaction, because writers may be waiting for the flush.
-- A failed job is retried, with backoff. Only a failed sync or a failed manifest
+- A failed job is retried, with backoff. Only a failed sync or a failed write to the manifest
   stops the store: after either, the state of the disk is unknown.
-- A compaction that has filled the disk is not retried until it may fit, because writes fail during
-  each attempt. It does get a first attempt: its output may be far smaller than its inputs.
+- A compaction that has filled the disk is not retried until there is a chance that it fits, because
+  writes fail during each such attempt. The first attempt is made even if the inputs exceed the free
+  space, because the output may be far smaller than the inputs.
 - When partitions move between members, their rows arrive as SSTables, or are dropped. The jobs that
   follow from this are throttled to the member's background rate. But the rate is raised so that
   each of them ends within seconds, because the next job may be one that writers wait for.
@@ -76,7 +77,8 @@ SPACE_CHECK_SECONDS: Final = 1.0
 """Interval at which a compaction that waits for disk space is considered again."""
 
 MOVE_JOB_SECONDS: Final = 10.0
-"""A job that is throttled to the background rate is still fast enough to end in this time."""
+"""If the background rate is too low for a throttled job to end within this time, the job's rate is
+raised accordingly."""
 
 PASSES: Final = 3
 """A job's I/O is this many times its input: it reads its rows, writes them, and reads them back."""
@@ -95,7 +97,7 @@ COUNTERS: Final = (
 )
 
 LOST_LOGGED_MAX: Final = 10
-"""Lost key ranges of one SSTable that get a log line each."""
+"""At most this many lost key ranges of one SSTable are logged one by one."""
 
 _logger = get_logger("dynamokv.storage")
 
@@ -117,23 +119,25 @@ class _PurgePass:
 
 
 class _Shortage(NamedTuple):
-    """A compaction for which the disk was too full: its size, and the free space that it had."""
+    """A compaction for which the disk was too full: the size of its inputs, the free space when it
+    began, and its outcome."""
 
     input_bytes: int
     free_bytes: float
     failure: JobFailed
 
     def rules_out(self, merge: Merge, free_bytes: float) -> bool:
-        """Whether another compaction would fail too: its inputs exceed the free space, and it has
-        at most twice as much free space for each byte of input as the failed one had."""
+        """Whether another compaction is expected to fail too. That is the case if its
+        inputs exceed the free space, and its ratio of free space to inputs is at most twice that of
+        the failed compaction."""
         input_bytes = job_bytes(merge)
         is_as_tight = free_bytes * self.input_bytes <= 2 * self.free_bytes * input_bytes
         return free_bytes < input_bytes and is_as_tight
 
 
 class BackgroundJobs:
-    """The background jobs of one store, one step a call. ``JobThreads`` calls the steps; without
-    threads, the writer does.
+    """The background jobs of one store. Each call of ``flush_step`` or ``merge_step`` runs one job.
+    ``JobThreads`` makes these calls. In a store without threads, the writer makes them.
 
     Args:
         salt: returns random bytes, for checksums and for the names of temporary files.
@@ -239,14 +243,15 @@ class BackgroundJobs:
             return False
         try:
             self._store.tidy_manifest()
-            # Another thread freezes a memtable, and then begins a purge pass. So read the pass
-            # before the view, which then has that memtable.
+            # Another thread first freezes a memtable, and then begins a purge pass, which must wait
+            # for the flush of that memtable. So read the pass before the view: a view that is read
+            # later cannot be from before the freezing.
             purge = self._purge
             was_purging = not purge.is_done
             # ``begin_merge`` returns the view. Ranges dropped from now on apply to the output too.
             job = self._next_merge(self._store.begin_merge(), purge)
             if job is None:
-                return was_purging and purge.is_done  # a writer may wait for the end
+                return was_purging and purge.is_done  # True wakes a writer that awaits the pass
             if isinstance(job, TreeEdit):
                 self._store.install_move(job)
                 self.counters["moves"] += 1
@@ -273,8 +278,9 @@ class BackgroundJobs:
         )
 
     def _purges_first(self, view: View) -> bool:
-        """Whether a purge goes before a compaction, which then has more space and copies no
-        garbage. Not while level 0 holds writers up. After failures, the two take turns."""
+        """Whether a due purge runs before a due compaction. Normally it does, because the
+        compaction then has more space and copies no garbage. But the compaction goes first while
+        level 0 has so many tables that writers are slowed. After failures, the two take turns."""
         options = self._store.options
         if isinstance(options, LazyOptions):  # a store with little space relies on purges
             return True
@@ -287,14 +293,15 @@ class BackgroundJobs:
         shortage = self._shortage
         job = pick(tree, self._store.options, frozenset(self._damaged), free_bytes)
         if shortage and isinstance(job, Merge) and shortage.rules_out(job, free_bytes):
-            self.trouble["merge"] = shortage.failure  # so that no writer waits for it
+            self.trouble["merge"] = shortage.failure  # so no writer waits for this compaction
             self.retry_at["merge"] = self._clock() + SPACE_CHECK_SECONDS
             return None
         self._shortage = None
         return job
 
     def begin_purge(self, share: float) -> None:
-        """Once the memtables are flushed, rewrite each table that has this share of garbage."""
+        """Once the memtables are flushed, rewrite each table that has at least this share of
+        garbage."""
         self._purge = _PurgePass(share)
 
     @property
@@ -303,8 +310,9 @@ class BackgroundJobs:
         return not self._purge.is_done
 
     def _next_purge(self, view: View, purge: _PurgePass) -> Purge | None:
-        """Oldest tables first, so that the deletion markers above them have nothing left to hide.
-        A table whose purge has failed waits for the others, which may free the space for it."""
+        """The next purge of this pass, if any. The oldest tables go first: once their deleted rows
+        are gone, the deletion markers in newer tables can be dropped too. A table whose purge has
+        failed goes last, because the other purges may free the space that it needs."""
         if purge.is_done or view.frozen:
             return None
         oldest_first = view.tree.tables()[::-1]
@@ -322,7 +330,8 @@ class BackgroundJobs:
 
     def _next_upgrade(self, view: View) -> Merge | None:
         """Rewrite a table whose large index is not partitioned, and does not fit into memory.
-        Perhaps no compaction ever reaches it. It is tried once, because the disk may lack room."""
+        This job exists because compactions might never reach that table. Each table is tried only
+        once, because the disk may lack room."""
         tried = self._upgrades_tried
         for level, tables in enumerate(view.tree.levels):
             for meta in tables:
@@ -361,8 +370,8 @@ class BackgroundJobs:
             self._failed("merge", outcome)
             return False
         if isinstance(outcome, Damaged):
-            # A salvage never reports this: it works with the readable part.
-            if outcome.number in self._store.view.tables:  # else a drop has deleted the file
+            # A salvage never ends as ``Damaged``: it copies whatever is readable.
+            if outcome.number in self._store.view.tables:  # else the table has been dropped
                 self.report_damage(outcome.number, outcome.reason)
             return True
         if isinstance(job, Purge):
@@ -421,8 +430,8 @@ class BackgroundJobs:
 
     def _bytes_per_second(self, job: Job) -> float:
         options = self._store.options
-        # No limit applies to a flush, nor while level 0 has twice the tables that call for a
-        # compaction: writers are slowed down if it grows too far.
+        # No limit applies to a flush, nor while level 0 has twice the number of tables that
+        # triggers a compaction. In both cases, a slow job would soon slow the writers down.
         if isinstance(job, Flush) or self._store.view.level0_tables >= 2 * options.merge_tables:
             return inf
         rate = options.merge_bytes_per_second or inf

@@ -39,8 +39,9 @@ def export(job: Export, open_table: Callable[[TableMeta], Table]) -> Block:
             table = opened.enter_context(closing(open_table(meta)))
             yield from table.rows(job.start, job.end, LargeValues.DEFERRED)
 
-    # The job has the rows of the memtables, where ``None`` stands for a delete. They are newer than
-    # its ``runs``, the sorted runs of SSTables, and ``merge`` takes the newest first.
+    # The job has the rows of the memtables, where ``None`` stands for a delete. These rows are
+    # newer than those in ``job.runs``, the sorted runs of SSTables. So they come first in the list
+    # for ``merge``, which expects the newest run first.
     in_memtables = dict(zip(job.keys, job.values, strict=True)) | dict.fromkeys(job.deleted)
     newest: list[Row] = sorted(in_memtables.items())
     with ExitStack() as opened:
@@ -50,7 +51,7 @@ def export(job: Export, open_table: Callable[[TableMeta], Table]) -> Block:
 
 
 def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
-    """The rows of a block, and what the member has to know of them.
+    """The rows of a block, and a summary of them, such as their Merkle tree and their counts.
 
     Raises:
         ValueError: the block is damaged, or a record is malformed.

@@ -8,8 +8,9 @@ continue, is garbage. The receiver then drops the connection, so that it never w
 
 A dataclass or named tuple is encoded as the list of its fields, in order. A union is encoded as the
 index of the class, then the value. The decoder checks everything, so that a stray byte becomes an
-error and never a wrong job. Nothing of this is stored. ``VERSION`` is for two running processes,
-one of which may have been started after the library was replaced.
+error and never a wrong job. Nothing of this is stored. ``VERSION`` is needed nevertheless: the
+library may be upgraded on the disk while the store runs, and a worker that starts later then runs
+other code than its parent.
 """
 
 from __future__ import annotations
@@ -33,7 +34,8 @@ MESSAGE_BYTES_MAX: Final = 256 * MiB
 """Enough for the task of a compaction of 1,000 SSTables whose keys have the maximal length."""
 
 MESSAGE_SECONDS: Final = 10.0
-"""The longest wait for the rest of a message that has begun. Only a busy machine needs any."""
+"""The longest wait for the rest of a message that has begun. The rest normally arrives at once,
+unless the machine is busy."""
 
 _MAGIC: Final = b"dkvw"
 _HEAD = Struct(">4sI")
@@ -111,14 +113,15 @@ _Read = Callable[[Any], Any]
 
 
 def greeting() -> bytes:
-    """The first message of a worker. A different one means an incompatible version of the
-    library."""
+    """The first message of a worker. If the parent computes a different greeting, the worker runs
+    an incompatible version of the library."""
     return cbor2.dumps(list(VERSION))
 
 
 def send_task(channel: socket.socket, task: jobs.CompactionTask) -> None:
-    """Send a task. The blocks of an ingestion follow as messages of their own: encoding megabytes
-    at once would hold the GIL for tens of milliseconds. Raises as ``send_message`` does."""
+    """Send a task. The blocks of an ``Ingest`` job follow as messages of their own: encoding
+    megabytes at once would hold the GIL for tens of milliseconds. Raises as ``send_message``
+    does."""
     blocks = task.job.blocks if isinstance(task.job, jobs.Ingest) else ()
     send_message(channel, encode(jobs.CompactionTask, _with_data(task, lambda: b"")))
     for block in blocks:
@@ -132,8 +135,8 @@ def receive_task(channel: socket.socket) -> jobs.CompactionTask:
 
 
 def _with_data(task: jobs.CompactionTask, data: Callable[[], bytes]) -> jobs.CompactionTask:
-    """The task, in which each block of an ``Ingest`` job gets its bytes from a call of ``data``.
-    The sender empties the blocks in this way, and the receiver fills them again."""
+    """A copy of the task, in which each block of an ``Ingest`` job gets its bytes from a call of
+    ``data``. The sender empties the blocks in this way, and the receiver fills them again."""
     if not isinstance(task.job, jobs.Ingest):
         return task
     blocks = tuple(block._replace(data=data()) for block in task.job.blocks)

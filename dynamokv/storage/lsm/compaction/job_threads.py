@@ -4,7 +4,8 @@ Flushes have a thread of their own, so that they never wait for a long compactio
 syncs the write-ahead log ahead of time, so that a writer's next sync is short.
 
 Each thread calls its *step*, a function that runs one job, until no job is due. Then it sleeps
-until ``wake`` is called, a failed job may be retried, or its interval has passed.
+until ``wake`` is called, or a failed job is due for its retry. Without either, it wakes after
+``SYNC_SECONDS`` if it is the sync thread, and otherwise after ``IDLE_SECONDS``.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from dynamokv.util.threads import OwnThread
 _logger = get_logger("dynamokv.storage")
 
 SYNC_SECONDS: Final = 1.0
-"""Interval of the thread that syncs the log ahead, and notes how far it is synced."""
+"""Interval of the thread that syncs the log ahead of time, and records how far the log is
+synced."""
 
 IDLE_SECONDS: Final = 60.0
 """Longest sleep of a thread. After it, the thread checks whether a table is due for scrubbing."""
@@ -101,14 +103,15 @@ class JobThreads:
                     # Woken early. A failed job keeps its pause, however often the thread is woken.
                     continue
                 seen_wakeups = self._wakeups
-            # Reset for this attempt. Another failure sets it again.
+            # Clear the retry time for this attempt. Another failure sets it again.
             self._steps.retry_at[kind] = 0.0
             try:
                 worked = True
                 while worked and not self._closing:
                     worked = step()
                     if worked:
-                        # A writer may wait for this step, and another thread for its result.
+                        # A writer may be waiting for this job to end. Its result may also make a
+                        # job of another thread due, as a flush does for a compaction.
                         self.wake()
             except Exception:  # a bug; the store goes on without this step until it is due again
                 _logger.exception("a background %s raised an unexpected exception", kind)

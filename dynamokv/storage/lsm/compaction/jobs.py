@@ -41,7 +41,8 @@ class LogPart:
 
 @dataclass(frozen=True, slots=True)
 class Flush:
-    """Write a memtable as one SSTable. The rows are read from the logs that hold the same rows."""
+    """Write a memtable as one SSTable. A worker process cannot see the memtable, so the job reads
+    the rows from the memtable's write-ahead logs."""
 
     logs: tuple[LogPart, ...]
     """Oldest first."""
@@ -55,7 +56,8 @@ class Merge:
     level: int
     """The level of the new tables."""
     keep_deletions: bool
-    """Whether an older table may hold rows that the deletion markers hide."""
+    """Whether deletion markers must be kept, because an older table may hold rows that they
+    hide."""
     table_bytes: int
     """Size at which the next table begins; 0: no limit."""
     cuts: tuple[bytes, ...] = ()
@@ -83,8 +85,8 @@ class Export:
     runs: Runs
     keys: tuple[bytes, ...]
     values: tuple[bytes, ...]
-    """The live rows of the memtables, which a worker process cannot read itself. They are newer
-    than all runs."""
+    """``keys`` and ``values`` are the live rows of the memtables, which a worker process cannot
+    read itself. They are newer than all runs."""
     deleted: tuple[bytes, ...]
     """The keys that the memtables have deleted."""
     start: bytes
@@ -99,7 +101,7 @@ class Ingest:
 
     blocks: tuple[Block, ...]
     tree_seed: int
-    """For the Merkle tree of each block."""
+    """The seed of the Merkle tree that the job computes for each block."""
     actor: bytes
     """The receiver's id in vector clocks. A block's summary says whether a record names it."""
 
@@ -112,29 +114,31 @@ class Purge:
     table: TableMeta
     level: int
     newer: Runs
-    """The newer tables that overlap it. A row whose key they hold is obsolete."""
+    """The newer tables that overlap ``table``. A row is obsolete if one of them holds its key."""
     older: Runs
-    """The older tables that overlap it. A deletion marker stays only if they hold its key."""
+    """The older tables that overlap ``table``. A deletion marker stays only if one of them holds
+    its key."""
 
 
 Job: TypeAlias = Flush | Merge | Scrub | Salvage | Export | Ingest | Purge
 
 INGESTED: Final = 0
-"""The sequence of an ingested table. Its rows come from no batch; batches count from 1."""
+"""The sequence of an ingested table. Its rows come from no batch of writes, so it gets a number
+that no batch has: batches count from 1."""
 
 
 def format_for(job: Job, options: LSMOptions) -> Format:
     """The format of a job's output. Flushed tables are not compressed if they are compacted soon,
     because writers may be waiting for the flush."""
-    # With ``LazyOptions``, those of a store with little space, flushed tables may stay in level 0.
+    # A store with little space has ``LazyOptions``. Its flushed tables may stay for a long time.
     is_short_lived = isinstance(job, Flush) and not isinstance(options, LazyOptions)
     compression = Compression.NONE if is_short_lived else options.compression
     return Format(options.block_bytes, compression, options.bloom_bits)
 
 
 def follows_move(job: Job) -> bool:
-    """Whether a move of partitions has caused this job: it purges a dropped range, or compacts the
-    table of a stream."""
+    """Whether a move of partitions has caused this job: it purges a dropped range, or compacts a
+    table that was received by a stream."""
     if isinstance(job, Merge):
         return any(table.last_sequence == INGESTED for run in job.runs for table in run)
     return isinstance(job, Purge) and bool(job.table.dropped)
@@ -159,7 +163,7 @@ class CompactionTask:
 
     job: Job
     tag: str
-    """Part of the names of temporary files, unique for each attempt."""
+    """Part of the names of temporary files, so that they differ for each attempt of a job."""
     format: Format
     bytes_per_second: int
     """Limit for reads and writes together; 0: no limit."""
@@ -178,7 +182,7 @@ class Built:
     blocks: tuple[Block, ...] = ()
     """The block of an export."""
     summaries: tuple[BlockSummary, ...] = ()
-    """For each block of an ingestion."""
+    """The summary of each block of an ``Ingest`` job."""
 
 
 @dataclass(frozen=True, slots=True)

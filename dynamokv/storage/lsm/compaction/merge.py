@@ -17,7 +17,8 @@ from dynamokv.limits import MiB
 from dynamokv.ports import Row
 
 SLICE_BYTES: Final = 4 * MiB
-"""Memory for rows that were read ahead, over all runs. A larger slice is not faster."""
+"""The memory for the rows that are read ahead, for all runs together. More memory does not make a
+merge faster."""
 
 ROW_MEMORY_BYTES: Final = 128
 """Memory of a row in Python, besides its key and value."""
@@ -59,7 +60,7 @@ def _newest(parts: Sequence[list[Row]]) -> list[Row]:
 
 def in_order(rows: dict[bytes, bytes | None]) -> list[Row]:
     """The rows of a dict, sorted by key."""
-    # Sorting keys alone takes two thirds of sorting pairs by their keys.
+    # Sorting only the keys takes two thirds of the time of sorting (key, value) pairs.
     keys = sorted(rows)
     return list(zip(keys, map(rows.__getitem__, keys), strict=True))
 

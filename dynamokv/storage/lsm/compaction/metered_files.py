@@ -1,7 +1,7 @@
 """I/O accounting for a background job: a token bucket, and a file system that counts and throttles.
 
 An ``OSError`` does not say which call raised it. But after a failed sync it is unknown what is on
-the disk, and the store must stop. So the file system also records a failed sync.
+the disk, and the store must stop. So ``MeteredFiles`` also records whether a sync has failed.
 """
 
 from __future__ import annotations
@@ -13,12 +13,13 @@ from typing import Final
 from dynamokv.ports import AppendFile, FileSystem, ReadFile
 
 BURST_SECONDS: Final = 0.1
-"""Unused capacity is kept for this long. Also the shortest pause: one pause for each block would
-cost more than the block."""
+"""A job that has been slower than its rate may catch up by this many seconds. This is also the
+shortest pause, because a pause after each block would cost more than reading or writing the
+block."""
 
 
 class Stopped(Exception):
-    """Raised by a ``pause`` when the work is cancelled."""
+    """Raised by the ``pause`` function of a ``Throttle`` when the work is cancelled."""
 
 
 class Throttle:

@@ -25,9 +25,9 @@ from dynamokv.storage.lsm.tree import TableMeta
 ROWS_PER_CHECK: Final = 256
 BYTES_PER_CHECK_MIN: Final = 8 * KiB
 """If tables have a size limit, their size is checked after every ``ROWS_PER_CHECK`` rows. For large
-rows it is checked sooner: after an eighth of a table, or ``BYTES_PER_CHECK_MIN`` if that is more.
-Otherwise tables would grow so large that their compactions exceed the bound on a compaction's
-inputs."""
+rows it is checked sooner: after an eighth of the size limit was added, or after
+``BYTES_PER_CHECK_MIN`` if that is more. Otherwise tables would grow so large that their compactions
+exceed the bound on a compaction's inputs."""
 
 ROWS_PER_CALL: Final = 4096
 """Rows that the builder gets at once if tables have no size limit. Large enough for cheap calls,
@@ -39,7 +39,8 @@ class OutputTables:
 
     Args:
         inputs: the tables that the new ones replace.
-        sequences: the oldest and the newest batch that a row can be from.
+        sequences: the sequence numbers of the oldest and the newest batch of writes that a row can
+            be from.
         table_bytes: size at which the next table begins; 0: no limit.
 
     Raises, on every call but ``abandon``:
@@ -68,7 +69,7 @@ class OutputTables:
         self._finished: list[TableMeta] = []
 
     def add(self, rows: Sequence[Row]) -> None:
-        """Append rows, in key order over all calls."""
+        """Append rows. Their keys must ascend, also from one call to the next."""
         size = ROWS_PER_CALL
         if self._table_bytes and rows:
             bytes_per_check = max(self._table_bytes // 8, BYTES_PER_CHECK_MIN)

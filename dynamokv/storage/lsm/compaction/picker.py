@@ -1,42 +1,47 @@
-"""Compaction picker: chooses the SSTables to compact next. Pure.
+"""Compaction picker: chooses the SSTables to compact next. It does no I/O.
 
 Every flush adds a table that reads have to check, and leaves overwritten rows in older tables.
 Compactions merge tables to undo that. But they rewrite rows, and need free disk space, so the
 choice matters.
 
-Leveled compaction follows LevelDB: a level above its size moves tables to the next level. It picks
-the table with the least overlap there (RocksDB's ``kMinOverlappingRatio``). Size-tiered compaction
-follows Bigtable: it merges tables of similar size and adjacent age into one of the same age.
+Leveled compaction follows LevelDB: a level that has grown too large moves tables to the next level.
+The table that overlaps the next level least goes first (RocksDB's ``kMinOverlappingRatio``).
+Size-tiered compaction follows Bigtable: it merges tables of similar size and adjacent age into one
+table, which takes their place in the order of age.
 
-A level has a fixed limit, and a target that follows the data (RocksDB's dynamic level sizes): the
-deepest level in use is meant to be the largest, and each level above it a fifth as large as the one
-below. With limits alone, overwrites could fill two levels with the same keys.
+Each level has a fixed size limit, and also a target size that depends on the amount of data
+(RocksDB's dynamic level sizes): the deepest level in use is meant to be the largest, and each level
+above it a fifth as large as the one below. With limits alone, overwrites could fill two levels with
+the same keys.
 
-A *step* is one leveled compaction of the largest size (``step_bytes``). Two cases are special:
+No leveled compaction should read more than ``step_bytes``. Two cases get special treatment:
 
 - A store with little space has ``LazyOptions``. Its large rows stay in level 0, where *purges*
-  rewrite single tables without their old rows.
+  rewrite single tables without their overwritten and deleted rows.
 - An ``INGESTED`` table comes from no memtable. Another member has *streamed* its rows, because a
   partition is moving here. Such tables may be many, and small.
 
-Three options count the tables of level 0: ``merge_tables`` trigger a compaction, ``slow_tables``
-throttle writes, and ``stop_tables`` stall them. One merge also takes at most ``stop_tables`` tables
-from that level.
+Three options are thresholds for the number of tables in level 0. At ``merge_tables`` a compaction
+is due, at ``slow_tables`` writes are throttled, and at ``stop_tables`` they stall. One merge also
+takes at most ``stop_tables`` tables from level 0.
 
 Invariants:
 
 - Where tables share keys, a table that stays in a level is newer than one that leaves it. Otherwise
-  a read would find the older row first. So the oldest part leaves level 0, and a merge within level
-  0 covers adjacent ages only.
+  a read would find the older row first. So the oldest tables leave level 0 first, and a merge
+  within level 0 takes only tables that are adjacent in age.
 - A deletion marker is dropped only if no older table can hold the row that it hides. Otherwise the
   deleted row would reappear.
-- No result contains a ``busy`` table: one that is damaged, and waits for its salvage.
+- No compaction takes a ``busy`` table. Such a table is damaged, and waits for the job that rescues
+  its readable rows.
 - A leveled compaction reads at most ``step_bytes``, or two tables, because its inputs stay on the
-  disk until its output is complete. So level 1 makes room before a backlog leaves level 0, and a
-  table that overlaps too much of the next level is split first.
+  disk until its output is complete. To keep that bound, tables of level 1 move down before many
+  tables of level 0 are merged into it. And a table that overlaps too much of the next level is
+  split first.
 - Every result moves rows to a lower level, reduces the number of tables, or splits a table into
   parts that overlap less. So picking terminates.
-- Each style accepts any tree that the other one left, because a store can change its options.
+- Leveled compaction accepts any tree that size-tiered compaction left, and vice versa, because a
+  store can change its options.
 """
 
 from __future__ import annotations
@@ -67,8 +72,8 @@ which for small rows costs more than compactions do."""
 
 BACKLOG_SHARE: Final = 3 / 4
 """When level 0 has a backlog, a compaction takes up to this share of ``step_bytes`` from there. The
-tables of level 1 under them have to fit into the rest. A smaller share would rewrite level 1 too
-often, and a larger one would rewrite level 2 too often."""
+tables of level 1 that overlap the chosen tables have to fit into the rest. A smaller share would
+rewrite level 1 too often, and a larger one would rewrite level 2 too often."""
 
 Tables: TypeAlias = tuple[TableMeta, ...]
 
@@ -98,8 +103,8 @@ def pick(
     """The next compaction, or a trivial move that rewrites nothing; ``None`` if none is due.
 
     ``busy``: numbers of the tables that must not be read. ``free_bytes``: the free space of the
-    disk. A compaction is made small enough to fit there beside a log and a flush, down to two
-    tables.
+    disk. A compaction is made small enough to leave room on the disk for one write-ahead log and
+    one flushed table. However little is free, it may read two tables.
     """
     if options.compaction is Compaction.SIZE_TIERED:
         return _pick_tiered(tree, options, busy)
@@ -122,8 +127,9 @@ def pick(
 def level_scores(sizes: Sequence[int], options: LSMOptions) -> list[float]:
     """The scores of levels with these sizes, from level 1 on. A compaction is due at a score of 1.
 
-    A level that only exceeds its target scores below 2. So a backlog in level 0 comes first, and
-    writers do not wait while a store that is far from its targets is reshaped.
+    A level that exceeds its target size but not its fixed limit scores below 2. So a backlog in
+    level 0, which scores higher, is compacted first. Writers then do not have to wait while the
+    other levels are brought to their target sizes.
     """
     deepest = max((level for level, size in enumerate(sizes, 1) if size), default=0)
     ratio = min(TARGET_RATIO, options.level_ratio)
@@ -155,14 +161,16 @@ def _level_0_score(tables: Tables, options: LSMOptions) -> float:
         return _flushes_worth(tables, options) / options.merge_tables
     score = len(tables) / options.merge_tables
     has_small_rows = _size(tables) < LAZY_ROW_BYTES * sum(table.rows for table in tables)
-    # Other levels come first: there is no space to rewrite a level 1 that has outgrown its size.
+    # The score is at most 1, so that other full levels go first. Otherwise level 1 could grow so
+    # large that the store has no space to rewrite it.
     return min(score, 1) if has_small_rows or len(tables) >= LAZY_TABLES else 0
 
 
 def _flushes_worth(tables: Tables, options: LSMOptions) -> float:
-    """How many flushed tables these count as. An ingested table counts by its size, as long as
-    level 0 is far from slowing writes down. Otherwise every few megabytes of a move would rewrite
-    level 1."""
+    """The number of tables in level 0, for deciding whether a compaction is due. A small ingested
+    table counts only as a fraction, by its size. Otherwise every few megabytes of a moving
+    partition would cause a rewrite of level 1. From half of ``slow_tables`` on, every table counts
+    fully."""
     if len(tables) >= options.slow_tables // 2:
         return len(tables)
     return sum(
@@ -180,8 +188,9 @@ def _may_leave_level_0(tree: LevelTree, options: LSMOptions, busy: frozenset[int
 def _leave_level_0(
     tree: LevelTree, options: LSMOptions, busy: frozenset[int], room_bytes: float
 ) -> Merge | TreeEdit | None:
-    """Move the tables that overlap nothing to level 1, or else merge as many of the oldest ones
-    into it as fit ``room_bytes``. If too few fit, level 1 makes room first."""
+    """The next compaction of level 0. Tables that overlap no others move to level 1 unchanged. If
+    there are none, the oldest tables are merged into level 1, as many as fit into ``room_bytes``.
+    If too few fit, a table of level 1 goes to level 2 first."""
     leaving = _may_leave_level_0(tree, options, busy)
     if alone := [table for table in leaving if _leaves_level_0_alone(tree, table, options)]:
         return _move(1, alone)
@@ -191,7 +200,8 @@ def _leave_level_0(
     def under(tables: Tables) -> Tables:
         return _overlapping_sorted(tree.levels[1], *key_range(tables))
 
-    # A merge should take at least these tables. If it cannot, shrink level 1 under them first.
+    # A merge should take at least these tables. If it cannot, first move a table of level 1 that
+    # overlaps them down to level 2.
     least = _first_that_fit(leaving, room_bytes * BACKLOG_SHARE)
     if under(least) and _size(least + under(least)) > room_bytes:
         deeper = range(2, LEVELS - 1)
@@ -226,8 +236,9 @@ def _leave_level(
     busy: frozenset[int],
     room_bytes: float,
 ) -> Merge | TreeEdit | None:
-    """Move or merge the candidate that overlaps the least of the next level, for its size. If that
-    merge would exceed ``room_bytes``, split the table instead."""
+    """Move or merge one candidate into the next level: the one with the fewest overlapping bytes
+    there, relative to its own size. If that merge would exceed ``room_bytes``, split the table
+    instead."""
     best: tuple[TableMeta, Tables] | None = None
     best_ratio = inf
     for table in candidates:
@@ -252,7 +263,8 @@ def _leave_level(
 
 
 def _cuts(tables: Tables, size_bytes: float) -> Iterator[bytes]:
-    """The keys that divide a sorted run into parts of at most this size, or of one table."""
+    """The keys that divide a sorted run into parts of at most this size. A table that is larger
+    forms a part by itself."""
     while tables := tables[len(_first_that_fit(tables, size_bytes)) :]:
         yield tables[0].first_key
 
@@ -264,9 +276,9 @@ def _first_that_fit(tables: Tables, size_bytes: float) -> Tables:
 
 
 def _moves_freely(tree: LevelTree, level: int, table: TableMeta) -> bool:
-    """Whether a trivial move is possible and sensible. No table of the next level may overlap. A
-    table of mostly deletion markers with nothing left to hide is rewritten instead, which drops
-    them."""
+    """Whether to move a table to the next level without rewriting it. That is possible only if no
+    table of the next level overlaps it. And a table that consists mostly of deletion markers with
+    nothing left to hide is not moved, because a rewrite drops those markers."""
     first = table.first_key
     last = table.last_key
     if _overlapping_sorted(tree.levels[level + 1], first, last):
@@ -358,7 +370,7 @@ def _merge(tree: LevelTree, runs: Sequence[Tables], level: int, table_bytes: int
 
 def _older(tree: LevelTree, inputs: set[int]) -> Iterator[TableMeta]:
     """Tables that may hold rows older than the newest input. From level 1 on, the tables of one
-    level share no keys, so neighbours do not count."""
+    level share no keys, so other tables in the level of that input are left out."""
     level, index = next(
         (level, index)
         for level, tables in enumerate(tree.levels)

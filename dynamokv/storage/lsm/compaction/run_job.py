@@ -10,7 +10,8 @@ Invariants:
 - A job changes no existing file. It leaves finished, synced and verified tables under temporary
   names, or nothing. So a crash or an error at any moment costs only the work.
 - Memory is bounded by a slice of the rows, whatever the size of the tables. A flush is bounded by
-  its memtable. A large value is read only when it is written, and so never if it is garbage.
+  its memtable. A large value is read only when it is written, so an overwritten or deleted one is
+  never read.
 - A job that meets damage reports the damaged file and writes nothing. Only the caller can decide
   whether a partial table is acceptable. ``Salvage`` alone is asked for a partial table.
 
@@ -68,27 +69,29 @@ from dynamokv.util.resources import table_descriptors
 from dynamokv.wire.messages.blocks import Block, BlockSummary
 
 REASONS_MAX: Final = 3
-"""Damaged pieces of one table that an error text names."""
+"""An error message names at most this many damaged sections of one table."""
 
 LARGE_ROWS: Final = 8
-"""Fewest rows in a block of a flushed or ingested table. For larger rows, the block grows to up
-to twice its size. At rows of 1 KiB that makes a flush a fifth faster; a read pays a microsecond."""
+"""A block of a flushed or ingested table should hold at least this many rows. If the rows are too
+large for that, the block size is raised, at most to twice its usual value. With rows of 1 KiB, that
+makes a flush a fifth faster, and a read a microsecond slower."""
 
 ROWS_AT_ONCE: Final = 4096
 """Rows of a memtable that are handed to the table builder at once."""
 
 SLICE_BYTES_MIN: Final = 64 * KiB
-"""A compaction reads this much ahead, however small its tables are."""
+"""A compaction reads at least this much ahead, however small its tables are."""
 
 COPY_BYTES: Final = 256 * KiB
-"""Large values that are handed to the table builder at once."""
+"""The bytes of large values that are handed to the table builder at once."""
 
 PURGE_CACHE_BYTES: Final = 2 * MiB
-"""For the blocks in which a purge looks keys up, and as much for index parts. Keys come in order,
-so room for one block of each sorted run is enough to read no block twice."""
+"""The size of each of a purge's two caches: one for the blocks in which it looks keys up, and one
+for parts of indexes. Keys come in order, so room for one block of each sorted run is enough to read
+no block twice."""
 
 SAMPLED_ROWS: Final = 100
-"""Rows whose average size stands for all rows of a memtable."""
+"""The average row size of a memtable is estimated from this many rows."""
 
 
 _key_of = itemgetter(0)
@@ -183,8 +186,8 @@ class _JobRun:
         except OSError as error:
             found = JobFailed(str(error), full=error.errno in FULL, sync=files.sync_failed)
         except (CorruptionError, Stopped) as error:
-            # An input of a newer version, a damaged block of a stream, a new table that reads back
-            # wrongly, or a closing store.
+            # The possible causes: an input has a newer format version, a streamed block is damaged,
+            # a new table differs when it is read back, or the store is closing.
             found = JobFailed(str(error), full=False)
         except BaseException:
             self._abandon()
@@ -281,7 +284,8 @@ class _JobRun:
                     if table.meta.last_key < meta.first_key:
                         others.pop(number).close()
                 other = others[meta.number] = self._open(meta)
-                # Each row is looked up. So the index stays in memory, unless it is partitioned.
+                # Each row of the purged table is looked up here. So this table's index stays in
+                # memory, unless it is partitioned.
                 other.pin(index=not other.parts.layout(), filter=True)
             return others[meta.number]
 
@@ -309,7 +313,8 @@ class _JobRun:
                 table.close()
 
     def _copy(self, rows: list[Row], new: OutputTables) -> None:
-        """Write rows of ``_rows``, with only a few large values in memory at a time."""
+        """Write rows that ``_rows`` has yielded. Their large values are read now, a few at a time,
+        to bound the memory."""
         if not self._has_deferred:
             new.add(rows)
             return

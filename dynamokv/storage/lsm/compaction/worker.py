@@ -7,9 +7,10 @@ Rules:
 - The worker does not outlive its parent. It exits when the channel closes, even during a job. If
   another process still holds the parent's end open, the worker notices the changed parent pid.
 - Temporary files that it leaves in that case are deleted by the next opening of the store.
-- It adds NICENESS to that of its parent. It ignores Ctrl-C, which is meant for the parent.
-- Its first message states its version. The library may have been replaced since the parent started,
-  and such a parent must not use the new worker.
+- The worker adds NICENESS to the niceness that it inherits. It ignores Ctrl-C, which is meant for
+  the parent.
+- The worker's first message states its version. The library may have been replaced since the parent
+  started, and such a parent must not use the new worker.
 """
 
 from __future__ import annotations

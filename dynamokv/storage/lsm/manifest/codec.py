@@ -1,14 +1,14 @@
 """Serialisation of manifest edits: the payload of an EDIT record. ``docs/formats/manifest.md``
 describes the format in prose.
 
-The keys of the maps are append-only numbers. The decoder rejects unknown keys: an edit that is
-applied in part would give a wrong tree.
+An edit is a CBOR map whose keys are numbers, which must never change or be reused. The decoder
+rejects unknown keys, because applying only a part of an edit would give a wrong list of SSTables.
 
 The manifest is the log of changes to a store's list of SSTables. Each of its edits removes and adds
 SSTables. An edit's ``lost`` key ranges were in a damaged file, and are *quarantined* from now on:
-reads of them fail. Its ``healed`` ranges leave the quarantine. A lost range is ``mixed`` if some of
-its keys are readable. ``forgot`` says whether opening the store has found a loss of data that the
-member has yet to handle.
+reads of them fail. An edit's ``healed`` ranges leave the quarantine. A lost range is ``mixed`` if
+some of its keys are readable. ``forgot`` says whether opening the store has found a loss of data
+that the member has yet to handle.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def decode_edit(payload: bytes) -> TreeEdit:
 
     Raises:
         UnknownFields: it has fields that this library does not know.
-        CorruptionError: it is invalid although its checksum holds: its writer has a bug.
+        CorruptionError: the edit is invalid. Its checksum was right, so its writer has a bug.
     """
     try:
         fields = cbor2.loads(payload)

@@ -6,10 +6,11 @@ has grown too long, a new manifest replaces it. The small file ``CURRENT`` names
 
 Invariants:
 
-- A manifest begins with a whole tree, and ``CURRENT`` names one that is complete and synced. So a
-  crash during the switch leaves a usable manifest.
-- An edit is durable before ``append`` returns. Only then may the files that it removed be deleted.
-  Otherwise a crash could leave a manifest that names deleted files.
+- A manifest begins with the whole *tree*, the list of all SSTables by level. ``CURRENT`` only ever
+  names a manifest that is complete and synced. So a crash during the switch leaves a usable
+  manifest.
+- An edit is durable before ``append`` returns. Only then may the files that the edit removed be
+  deleted. Otherwise a crash could leave a manifest that names deleted files.
 - The file ``RESERVE`` holds only zeros, and is deleted when an edit finds the disk full. So a full
   disk does not stop the compactions that free space.
 """
@@ -44,12 +45,12 @@ MANIFEST_BYTES_MAX: Final = 4 * MiB
 """A manifest larger than this, and larger than twice the size of its tree, is rewritten."""
 
 RESERVE_BYTES: Final = 256 * KiB
-"""Space for some thousand edits."""
+"""The size of the file ``RESERVE``: enough for a few thousand edits."""
 
 LENT_BYTES: Final = 16 * KiB
 """The part of the reserve that is freed for the first writes of a member that starts on a full
-disk. Other programs may take the freed space that those writes do not use, so each such start needs
-a part of its own."""
+disk. Other programs may take the freed space that those writes do not use, so only a small part is
+freed, and the rest stays for later starts."""
 
 _logger = get_logger("dynamokv.storage")
 
@@ -83,7 +84,8 @@ class Manifest:
         self.writer.switch_to(file, number, salt, size_bytes, sequence)
         if file.size() > size_bytes:
             file.truncate(size_bytes)
-        # Needed even without a cut: edits of a killed process may be in the page cache only.
+        # Sync even if nothing was truncated: edits of a killed process may be in the page cache
+        # only.
         file.sync()
         self._files.sync_dir(self._directory)
         self._rewrite_above = max(self._bytes_max, 2 * size_bytes)
@@ -104,7 +106,8 @@ class Manifest:
             set_current(self._files, self._directory, number)
         except OSError as error:
             file.close()
-            # Without a free descriptor, the rename was not even attempted.
+            # ``CURRENT`` is replaced by a rename, which may have happened despite the error. But if
+            # the process had no free descriptor, the rename was not even attempted.
             if error.errno not in NO_DESCRIPTOR and self._may_name(number):
                 # ``fail`` makes the writer refuse all further edits, and returns the error.
                 raise self.writer.fail("switching to a new manifest file", error) from error

@@ -3,17 +3,19 @@
 The manifest is a log: its first record lists all SSTables, and each later *edit* adds or removes
 some. The file ``CURRENT`` names the manifest in use. This module changes no file.
 
-- The manifest that ``CURRENT`` names is used. If that is unreadable, the newest readable one is.
+- The manifest that ``CURRENT`` names is used. If that manifest or ``CURRENT`` is unreadable, the
+  newest readable manifest is used.
 - Invalid bytes at the end of a manifest count as an edit that a crash interrupted. They may also be
-  a damaged last edit, which looks the same. Then the files do not match the tree, and
-  ``lsm/opening.py`` detects that, with the help of ``adopt``.
-- All other invalid bytes are damage. Every valid edit around them is still applied, if it fits.
+  a damaged last edit, which looks the same. In that case the SSTables on the disk do not match the
+  tree, and ``lsm/opening.py`` detects that, with the help of ``adopt``.
+- All other invalid bytes are damage. Every valid edit around them is still applied, if it is
+  consistent with the tree so far.
 - If edits may be lost, ``could_have_had`` tells which tables they may have added.
 
 An orphan is an SSTable that the manifest does not list. Normally it is the output of an interrupted
 compaction, and is deleted. But if edits were lost, it may be the output of a finished compaction,
-whose inputs are already deleted. It then has the only copy of their rows, so it is added to the
-tree again.
+whose inputs are already deleted. The orphan then has the only copy of their rows, so it is added to
+the tree again.
 """
 
 from __future__ import annotations
@@ -48,8 +50,8 @@ NO_CURRENT: Final = FileFault(CURRENT, 0, "the file is missing")
 
 @dataclass(slots=True)
 class FoundManifest:
-    """The recovered tree, and where it was found. The store then begins a new manifest. Only on a
-    full disk does it continue this one, cut to ``size_bytes``."""
+    """The recovered tree, and where it was found. After recovery, the store begins a new manifest.
+    Only on a full disk does it continue the recovered manifest, truncated to ``size_bytes``."""
 
     tree: LevelTree = field(default_factory=LevelTree)
     number: int = 0
@@ -63,7 +65,7 @@ class FoundManifest:
     """Size of the invalid bytes at the end, which count as an interrupted edit."""
     faults: list[FileFault] = field(default_factory=list)
     known_below: int = 0
-    """Every edit about tables with smaller numbers was read."""
+    """No lost edit can have added a table with a number below this one."""
     removed: set[int] = field(default_factory=set)
     """Numbers of the tables that an edit removed."""
 
@@ -203,16 +205,18 @@ def describe(files: FileSystem, directory: Path, number: int) -> Orphan | None:
 def adopt(
     tree: LevelTree, orphans: Iterable[Orphan], tables_there: Set[int]
 ) -> tuple[LevelTree, set[int]]:
-    """Add the orphans that the tree lacks. Also returns which of its tables they replace.
+    """Add the orphans that the tree lacks. Returns the new tree, and the numbers of the tables in
+    the old tree that the orphans replace.
 
     ``tables_there``: numbers of all tables that have a file.
 
     Inputs of a compaction are deleted only after its edit is durable. So if an input is missing,
-    the compaction was complete, and its output replaces all inputs. If all inputs exist, it may
-    have been interrupted, and its output holds nothing that they do not hold.
+    the compaction was complete, and its output replaces all inputs. If all inputs exist, the
+    compaction may have been interrupted. Its output is then left out, which loses nothing, because
+    the inputs hold the same rows.
 
     An orphan goes to the deepest level of its inputs. If that level is unknown, or if the orphan
-    overlaps a table there, it goes to level 0, by its age.
+    overlaps a table there, it goes to level 0, whose tables are ordered by age.
     """
     by_number = sorted(orphans, key=lambda orphan: orphan.meta.number)
     levels = {meta.number: n for n, level in enumerate(tree.levels) for meta in level}
@@ -221,7 +225,8 @@ def adopt(
         levels[orphan.meta.number] = max(inputs, default=0)
     replaced: set[int] = set()
     chosen: list[Orphan] = []
-    # Newest first: the inputs of a complete compaction were complete as well.
+    # Choose the orphans to add, newest first. An orphan may itself be an input of a newer, complete
+    # compaction. It is then replaced, and so are its own inputs.
     for orphan in reversed(by_number):
         has_all_inputs = all(number in tables_there for number in orphan.inputs)
         if orphan.meta.number in replaced:

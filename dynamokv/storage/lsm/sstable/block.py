@@ -1,16 +1,16 @@
 """Block encoding: sorted rows in columns. A block is the unit of reading and of checksums.
 
-Columns make a look-up cheap, because it decodes nothing. ``bytes.find`` searches the column of tags
-for one byte of the key's hash, and then one key is compared. Decoding a whole block takes a few
-calls in C, whatever the number of rows::
+Columns make a look-up cheap, because it decodes nothing. Each row has a *tag*, one byte of its
+key's hash. ``bytes.find`` searches the column of tags, and only the keys with a matching tag are
+compared. To decode a whole block, one call in C unpacks the offsets of all its rows::
 
     block = count deleted_count tags offsets deleted keys values
 
 ``tags`` has the lowest byte of each key's hash, and ``deleted`` the positions of the rows that are
 deletion markers. ``offsets`` holds a pair for each row: the start of its key and the start of its
 value. A last pair holds the end of all keys and the end of all values. So the pairs of a row and of
-the next one locate both key and value. Offsets are absolute. They have two bytes in a block of up
-to 65,535 bytes, and four in a larger one, which contains a very large row.
+the next one locate both key and value. Offsets count from the start of the block. They have two
+bytes in a block of up to 65,535 bytes, and four in a larger one, which contains a very large row.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ class Missing(Enum):
 
 
 MISSING: Final = Missing.MISSING
-"""The key is not in this table, but an older one may hold it. ``None`` is a deletion marker."""
+"""The key is not in this table, but an older table may hold it. A result of ``None``, in contrast,
+means that this table has a deletion marker for the key."""
 
 Found: TypeAlias = bytes | Literal[Missing.MISSING] | None
 
@@ -112,7 +113,8 @@ def find(block: bytes, key: bytes, tag: int) -> Found:
 
 
 def decode_block(block: bytes) -> list[Row]:
-    """All rows, in order. The block is not validated: its checksum was."""
+    """All rows, in order. The block is not validated, because the caller has verified its
+    checksum."""
     return decode_blocks((block,))
 
 

@@ -1,10 +1,11 @@
 """Bloom filter of an SSTable: tells whether a key is certainly absent, without reading a block.
 
 A register-blocked Bloom filter (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient
-Bloom Filters", WEA 2007). All bits of a key are in one word of 64 bits, so a check is one index and
-one ``&``. That costs a few more false positives than a classic filter, and saves most of the time.
-Words are stored inverted: all bits start set, and adding a key clears its bits. So a bit of the
-key's mask that is still set means "absent", without a comparison.
+Bloom Filters", WEA 2007). All bits of a key are in one word of 64 bits, so a check is one array
+access and one ``&`` with the key's *mask*, a word that has the key's bits set. That costs a few
+more false positives than a classic filter, and saves most of the time. Words are stored inverted:
+all bits start set, and adding a key clears its bits. So a bit of the key's mask that is still set
+means "absent", without a comparison.
 
 The choice of hash, word and mask is part of the disk format and must never change.
 """
@@ -42,9 +43,9 @@ OPEN: Final = array("Q", [0])
 def masks() -> tuple[int, ...]:
     """The five bits to check, for each value of a hash's upper bits.
 
-    Take the xxh3-64 of ``i`` as two bytes, and read it as digits to base 64, lowest first. Mask
-    ``i`` has the first five distinct digits. If there are fewer, the digits for ``i + 4096``
-    follow, and so on.
+    To compute mask ``i``, encode ``i`` as two bytes, and hash them with xxh3-64. Read the hash as
+    digits to base 64, lowest first. The first five distinct digits are the positions of the mask's
+    bits. If there are fewer, the digits for ``i + 4096`` follow, and so on.
     """
     return tuple(_mask(i) for i in range(1 << WORD_BITS - MASK_SHIFT))
 

@@ -2,7 +2,8 @@
 
 Rows are buffered until they fill a block. After the blocks come the index, the Bloom filter, the
 properties and the footer. Each section is a *piece* with its own checksum. The properties also hold
-a copy of the first bytes of large values (``heads``), and a large index in partitions (``parts``).
+a copy of the first bytes of large values (``heads``). If the index or the filter is large, they
+also hold a copy of the index that can be read in parts (``parts``).
 
 Invariants:
 
@@ -49,8 +50,9 @@ from dynamokv.storage.lsm.sstable.format import (
 from dynamokv.storage.lsm.tree import TableMeta
 
 TRIES: Final = 16
-"""After 16 blocks in a row that did not compress, compression is tried only for every 16th block. A
-failed attempt takes two fifths of the time that such a block takes in a compaction."""
+"""After 16 blocks in a row that did not compress, compression is tried only for every 16th block.
+That saves time: a useless attempt takes two fifths of the time that a compaction spends on such a
+block."""
 
 WRITE_BYTES: Final = 1 * MiB
 """Bytes per write, and per read when the file is verified."""
@@ -243,9 +245,9 @@ class TableBuilder:
         index_offset = self._append_piece(PieceKind.INDEX, whole, compression)
         # The bits of a Bloom filter are nearly random, so they do not compress.
         filter_offset = self._append_piece(PieceKind.FILTER, filter, Compression.NONE)
-        # Heads and parts lie within the properties, as their first and their last entry. Checksums
-        # of pieces cover the offset in the file, so each is encoded for the place that it will
-        # have.
+        # Heads and parts lie within the properties, as their first and their last entry. They
+        # consist of pieces, and the checksum of a piece covers its offset in the file. So their
+        # final offsets are computed here, before they are encoded.
         if self._heads.entries:
             encoded = self._heads.encode(self._seed, self._offset + HEADS_AT, compression)
             properties = with_heads(properties, encoded)
@@ -280,7 +282,8 @@ class TableBuilder:
         self._file.append(data)
 
     def _read_back(self) -> None:
-        """Read the file and compare its digest: a reader would get the same bytes."""
+        """Read the file, and raise ``CorruptionError`` unless it has the digest of the written
+        bytes."""
         digest = xxh3_128()
         file = self._files.open_read(self._path)
         try:

@@ -1,7 +1,7 @@
 """Compression of the sections of an SSTable, with zstd where that saves space.
 
-The numbers of codecs are append-only, because each section names its codec. A zstd context must not
-be shared between threads, and takes 20 us to create, so each thread keeps its own.
+Each section (*piece*) stores the number of its codec, so these numbers must never change. A zstd
+context must not be shared between threads, and takes 20 us to create, so each thread keeps its own.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from dynamokv.errors import CorruptionError
 from dynamokv.storage.lsm.options import Compression
 
 LEVEL: Final = 1
-"""The fastest level. Blocks are small, so higher levels save a few hundredths for twice the
-time."""
+"""The fastest level. Blocks are small, so higher levels save only a few per cent, and take twice
+the time."""
 
 SAVING_SHIFT: Final = 3
 """Compressed bytes are stored only if they save an eighth (``size >> 3``). A smaller saving is not
@@ -25,7 +25,7 @@ worth the decompression."""
 
 
 class Codec(IntEnum):
-    """How a piece is stored. Append-only numbers."""
+    """How a piece is stored."""
 
     RAW = 0
     ZSTD = 1
@@ -35,7 +35,8 @@ class _Contexts(local):
     """The zstd methods of one thread. Bound methods save an attribute look-up for each block."""
 
     def __init__(self) -> None:
-        # With the content size, decompression allocates once. The piece has a checksum already.
+        # Storing the original size lets decompression allocate its buffer once. A checksum of zstd
+        # is not needed, because the piece has its own.
         self.compress = ZstdCompressor(
             level=LEVEL, write_content_size=True, write_checksum=False
         ).compress

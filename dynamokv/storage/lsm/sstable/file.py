@@ -52,8 +52,8 @@ from dynamokv.storage.lsm.tree import Range, TableMeta
 
 READ_BLOCKS: Final = 8
 READ_BYTES: Final = 64 * KiB
-"""A scan reads up to this many blocks and bytes at once. If rows are large, a block has only a few,
-and a read for each block would cost more than its rows do."""
+"""A scan reads up to this many blocks and bytes at once. If rows are large, a block has only a few
+of them, and a separate read for each block would cost more than decoding its rows."""
 
 _BLOCK: Final = int(PieceKind.BLOCK)
 
@@ -156,7 +156,8 @@ class TableFile:
             raise self.damaged(error.reason, self.block_keys(index, block)) from error
 
     def read_blocks(self, index: BlockIndex, first: int, stop: int) -> list[bytes]:
-        """The block ``first``, and some of those that follow it before ``stop``, by one read.
+        """Read the block ``first``, and with the same system call some of the following blocks, up
+        to but not including the block ``stop``.
 
         Only damage of the first block is raised. A later damaged block ends the list, because the
         caller may never need it.
@@ -205,7 +206,8 @@ class TableFile:
             raise self.damaged("the SSTable's index belongs to another SSTable")
 
     def peek_index_bytes(self) -> int:
-        """The size of the encoded index, without reading it. Damage makes it wrong."""
+        """The size of the encoded index, from its first bytes only. No checksum is verified, so the
+        size may be wrong if the file is damaged."""
         try:
             return payload_bytes(self.read_at(self.footer().index, PEEK_BYTES))
         except TableDamaged:
@@ -241,7 +243,8 @@ class TableFile:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
         # A table may leave the store while it has readers. Its file is then deleted but kept open
         # in ``held``, or renamed with the suffix ``TEMPORARY``, or ``DAMAGED`` if it was set aside.
-        # That may happen between two of these attempts, so each looks into ``held`` again.
+        # So try each of these names. The table may leave between two attempts, so each attempt
+        # looks into ``held`` again.
         for suffix in ("", TEMPORARY, DAMAGED) if self._was_open else ("",):
             path = self._path.with_name(self.name + suffix) if suffix else self._path
             try:

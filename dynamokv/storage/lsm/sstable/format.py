@@ -9,8 +9,9 @@
 Each part between header and footer is a piece. The properties may hold two optional entries with
 further pieces: ``heads``, the first bytes of large values, and ``parts``, a partitioned index.
 
-``block`` and ``bloom_filter`` encode the other pieces. ``docs/formats/table.md`` describes the
-format in prose, with worked bytes. ``tests/golden`` pins it.
+``block`` and ``bloom_filter`` encode the blocks and the filter, and this module encodes the rest.
+``docs/formats/table.md`` describes the format in prose, with worked bytes. ``tests/golden`` pins
+it.
 
 Invariants:
 
@@ -60,7 +61,8 @@ PIECE_BYTES: Final = _HEAD.size
 """Size of a piece besides its payload."""
 
 PEEK_BYTES: Final = PIECE_BYTES + 18
-"""The start of a piece, with the longest header of a zstd frame."""
+"""Enough bytes from the start of a piece to find its uncompressed size: the piece's own header, and
+the longest header of a zstd frame."""
 
 INDEX_ENTRY_BYTES: Final = 12
 """Size of an index entry besides its key."""
@@ -73,7 +75,7 @@ FOOTER_BYTES: Final = _FOOTER.size + _CHECKSUM.size
 
 
 class PieceKind(IntEnum):
-    """The type of a piece. Append-only numbers."""
+    """The type of a piece. The numbers are stored, so they must never change or be reused."""
 
     BLOCK = 1
     INDEX = 2
@@ -187,8 +189,9 @@ def index_count(payload: bytes) -> int:
 
 
 def search_index(payload: bytes, key: bytes) -> tuple[int, int, int, bytes]:
-    """Position, start, end and key of the first entry of an encoded index whose key is not below
-    ``key``; of the last entry if there is none."""
+    """Find the first entry of an encoded index whose key is not below ``key``, or else the last
+    entry. Returns the entry's position in the index, the start and end offsets of its block, and
+    its key."""
     (count,) = _U32.unpack_from(payload)
     # The count has 4 bytes, an offset 8, and a key offset 4.
     key_offsets = 4 + 8 * (count + 1)
@@ -273,7 +276,8 @@ def with_parts(properties: bytes, parts: bytes) -> bytes:
 
 
 def _entry(name: str, pieces: bytes) -> bytes:
-    # 0x5a begins a byte string with a length of four bytes. So its offset is known in advance.
+    # In CBOR, 0x5a begins a byte string whose length is written in four bytes. That width is fixed,
+    # so the offset of the pieces is known before they are encoded.
     return cbor2.dumps(name) + b"\x5a" + _U32.pack(len(pieces)) + pieces
 
 

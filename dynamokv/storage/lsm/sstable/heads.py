@@ -6,7 +6,7 @@ keeps a copy of them, the *head*, in small pages. Pebble's value blocks have the
 large row itself has an ordinary block of its own, so the table's index has its key.
 
 The heads are the value of one property of the table, which is optional
-(``docs/formats/table.md``). It consists of *pieces*, which each have a checksum::
+(``docs/formats/table.md``). That value consists of *pieces*, which each have a checksum::
 
     heads = layout page... index
     page  = up to 16 times: the offset of a block, and its head
@@ -14,8 +14,9 @@ The heads are the value of one property of the table, which is optional
 
 Rules:
 
-- Only a block with exactly one row has a head. So a reader skips it unless it wants that key.
-- Heads repeat what the blocks say. If one is damaged, its block is read instead.
+- Only a block with exactly one row has a head. So a reader knows the block's only key from the
+  index, and skips the block unless it wants that key.
+- Heads are only copies. If a head is damaged, its block is read instead.
 """
 
 from __future__ import annotations
@@ -39,17 +40,18 @@ from dynamokv.storage.lsm.sstable.format import (
 from dynamokv.util.classes import NamedTuple
 
 LARGE_BYTES: Final = 3 * KiB
-"""A row of this size has a block of its own, and a head. That adds 7 % to the smallest of them."""
+"""A row of at least this size has a block of its own, and a head. The head adds 7 % to a row of
+exactly this size."""
 
 STORED_BYTES_MIN: Final = 2 * KiB
 """A block that compresses to less has no head, because it is no larger than a page of heads."""
 
 PAGE_HEADS: Final = 16
-"""Heads in one piece, which is then about as large as a block."""
+"""The number of heads in one page, which is then about as large as a block."""
 
 HEADS_MAX: Final = 1 << 16
-"""Further rows of a table get no head, because the builder holds all heads in memory: 13 MB. Only
-a table of over 128 MiB can reach this limit."""
+"""A table has at most this many heads, because its builder holds them all in memory, where they
+take 13 MB. Only a table of over 128 MiB can reach this limit."""
 
 _ENTRY: Final = Struct(f">Q{ROW_HEAD_BYTES}s")
 _OFFSET: Final = Struct(">Q")
@@ -78,7 +80,8 @@ class HeadWriter:
         self._plain_bytes_max = 0
 
     def add(self, offset: int, stored_bytes: int, value: bytes | None) -> None:
-        """Note a block. ``value``: that of its row, if it has only one."""
+        """Note a new block, and give it a head if it needs one. ``value`` is the value of the
+        block's only row, or None if it has several rows."""
         if (
             value is not None
             and len(value) > ROW_HEAD_BYTES
@@ -91,7 +94,8 @@ class HeadWriter:
             self._plain_bytes_max = stored_bytes
 
     def encode(self, seed: int, offset: int, compression: Compression) -> bytes:
-        """Layout, pages and their index, for this offset of the file with this seed."""
+        """Encode the layout, the pages and their index. ``offset`` is where they will be in the
+        file, and ``seed`` is the seed of the file's checksums."""
         pieces = []
         last_blocks = []
         offsets = [offset + _LAYOUT_BYTES]
@@ -111,7 +115,7 @@ class HeadWriter:
 
 
 def read_head_layout(file: TableFile) -> HeadLayout | None:
-    """``None`` if the table has no heads."""
+    """Read the layout of a table's heads. Returns ``None`` if the table has no heads."""
     try:
         start = file.footer().properties + HEADS_AT
         payload = file.read_piece(start, start + _LAYOUT_BYTES, PieceKind.HEAD_LAYOUT)
