@@ -1,7 +1,8 @@
-"""The libraries of the adapters, and an error that says how to get one that is missing or too old.
+"""Checks that the library which an adapter needs is installed, and is recent enough.
 
-pip enforces the bounds of an extra only for those who install that extra. Most applications have
-the library already, in a release that something else has chosen.
+pip enforces the version bounds of an extra, such as ``dynamokv[celery]``, only for users who
+install that extra. Most applications have the library already, in a release that may be too old. So
+the release is checked when the adapter is imported, and the error says what to install.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ OLDEST: Final = {
 
 @contextmanager
 def extra(name: str) -> Iterator[None]:
-    """Surrounds the imports of an extra's library. Raises ``ImportError`` if that is too old."""
+    """Surrounds the imports of an extra's library. Raises ``ImportError`` if the library is missing
+    or too old."""
     library, oldest = OLDEST[name]
     cure = f"pip install 'dynamokv[{name}]'"
     try:

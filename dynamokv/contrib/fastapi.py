@@ -42,8 +42,8 @@ async def get_kv(connection: HTTPConnection) -> AsyncStore:
     """The store of the application, for an ``async def`` handler.
 
     Raises:
-        UsageError: the application has no store, or only a blocking one; or a ``def`` handler
-            takes it, where a call without ``await`` would silently do nothing.
+        UsageError: the application has no store, or only a blocking one; or the handler is a plain
+            ``def``, which cannot await the store's calls, so that they would silently do nothing.
     """
     store = _store(connection)
     if name := _def_handler(connection):
@@ -78,9 +78,10 @@ BlockingKV: TypeAlias = Annotated[BlockingStore, Depends(get_blocking_kv)]
 
 
 def _def_handler(connection: HTTPConnection) -> str:
-    """The name of the handler, if it is a plain function with ``get_kv`` for a parameter.
+    """The handler's name if it is a plain ``def`` with a parameter of type ``KV``; else "".
 
-    A ``def`` dependency may take the store, because it can pass it on to an ``async def`` handler.
+    Only the handler is checked. A ``def`` dependency may take the asyncio store, because it may
+    merely pass the store on to an ``async def`` handler.
     """
     # FastAPI's ``dependant`` has a route's handler (``call``) and its dependencies. A dependency
     # has a ``name`` only if it fills a parameter.
@@ -106,7 +107,8 @@ def _candidates(connection: HTTPConnection) -> Iterator[object]:
     """The objects that may be the application's store, in order of precedence."""
     yield getattr(connection.app.state, "kv", None)
     yield getattr(connection.state, "kv", None)  # from a lifespan that yields {"kv": ...}
-    # A mounted application replaces ``scope["app"]``, but the router stays that of the outermost.
+    # A mounted application replaces ``scope["app"]``, but ``scope["router"]`` is still the router
+    # of the outermost application.
     outermost = getattr(connection.scope.get("router"), "dependency_overrides_provider", None)
     yield getattr(getattr(outermost, "state", None), "kv", None)
     # The store of the innermost ``asgi.using(...)``, for a test that runs no lifespan.

@@ -4,11 +4,13 @@ A feed's *backlog* consists of the changes that its followers have not acknowled
 is one measurement of all backlogs.
 
 Rules:
-    - The topology has a *fence*, a version number, for each bucket with feeds or stored indexes.
-      Only those buckets are asked. A new feed raises its bucket's fence. So after a reading that
-      has found no feed, nothing is sent until the fences change.
-    - A reading needs a majority of owners, but Prometheus must get its metrics without one too. So
-      a scrape gets the last reading with its age, and starts the next one in the background.
+    - The topology (the ring's description of itself) has a version number, called a *fence*, for
+      each bucket with feeds or stored indexes. Only those buckets are asked for their feeds.
+      Creating a feed raises its bucket's fence. So after a reading that has found no feed, no
+      request is sent until a fence changes.
+    - A reading needs a majority of a key's owners, but Prometheus must get its metrics even while
+      no majority is reachable. So a scrape gets the last reading with its age, and starts the next
+      reading in the background.
 """
 
 from __future__ import annotations
@@ -62,8 +64,9 @@ class FeedBacklogs:
         self._fences_without_feeds: dict[bytes, int] = {}
 
     def figures(self, store: object, status: Status) -> dict[str, Any]:
-        """``feeds`` and ``feeds_measured_ago``, to add to a store's metrics. Empty unless a reading
-        has found a feed. It never waits. ``status`` is the one that the store has just returned."""
+        """The figures ``feeds`` and ``feeds_measured_ago``, to add to a store's metrics. The result
+        is empty unless a reading has found a feed. This method never waits. ``status`` is what the
+        store's ``status()`` has just returned."""
         if not isinstance(store, BaseStore):
             return {}
         ring = Internals(store)

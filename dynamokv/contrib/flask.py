@@ -42,15 +42,15 @@ from dynamokv.util.interrupts import raise_interrupt
 FLASK_LOGIN_USER: Final = "_user_id"
 FLASK_LOGIN_FRESH: Final = "_fresh"
 FLASK_LOGIN_BROWSER: Final = "_id"
-"""The entries of Flask-Login: the user, whether they gave a password, and a hash of the browser.
-``login_user`` sets all three, and a "remember me" cookie only the first two."""
+"""Flask-Login's entries in a session: the user, whether that user gave a password, and a hash of
+the browser. ``login_user`` sets all three, and a "remember me" cookie only the first two."""
 
 
 class Session(SecureCookieSession):
     """The session of one request: a dict, like Flask's own, with ``renew()``.
 
     Attributes:
-        id: what the cookie has; empty until a new session is saved.
+        id: the session id, which the cookie holds. It is empty until a new session is saved.
     """
 
     def __init__(self, id: str, found: dict[str, Any]) -> None:
@@ -64,7 +64,8 @@ class Session(SecureCookieSession):
         self._renewed = self._cleared = False  # ``renew()`` or ``clear()`` was called
         self._failed = False  # a save has raised, and is not tried again
         # ``_just_ended``: another request has ended the id in the cookie, and its response may
-        # still be on its way. ``_replaced``: that request has also given the session a new id.
+        # still be on its way. ``_replaced``: that other request has also given the session a new
+        # id.
         self._just_ended = self._replaced = False
 
     def renew(self) -> None:
@@ -101,15 +102,15 @@ class _UnreadSession(SessionMixin):
 class Sessions(SessionInterface):
     """Keeps the sessions of an application in a ring. Assign it to ``app.session_interface``.
 
-    Each request saves only the entries that it changed, by compare-and-set. If, while a slow
-    request runs, another one:
+    Each request saves only the entries that it changed, by compare-and-set. Suppose that a second
+    request of the same browser finishes while a slow request runs. If the second request:
 
     - changes other entries, both changes are kept;
-    - changes the same entry, the last to end wins, and only flashed messages are merged;
-    - removes that entry, it stays removed;
+    - changes the same entry, the request that ends last wins (flashed messages are merged);
+    - removes an entry that the slow request changes, the entry stays removed;
     - calls ``clear()``, or logs out and leaves no entry, the slow request saves nothing;
-    - changes the id otherwise, the slow request's changes are saved under the new id, unless those
-      entries have changed. Its sender never learns the new id;
+    - changes the id in another way, the slow request's changes are saved under the new id, except
+      in entries that have changed meanwhile. The slow request's sender never learns the new id;
     - removes the last entry, what the slow request added begins a new session.
 
     A logout holds even if another request changes the id meanwhile. A request with an old id sees
@@ -122,8 +123,8 @@ class Sessions(SessionInterface):
     A session also stores values that only dynamokv can serialize, such as a ``set``. An invalidated
     id leaves a small record for ``PERMANENT_SESSION_LIFETIME``.
 
-    A request with a cookie costs one read. A change adds a write, and refreshing a permanent
-    session adds a read and at most one write a second. A write may need another read.
+    A request with a cookie costs one read. Changing the session adds a write. Refreshing a
+    permanent session adds a read, and at most one write a second. A write may need another read.
 
     Args:
         kv: a blocking handle, such as a ``Node`` or a ``Client``. A member from ``from_url``
@@ -191,7 +192,8 @@ class Sessions(SessionInterface):
         # Flask before 3.1.3 passes None if open_session has raised.
         if getattr(session, "accessed", False):
             response.vary.add("Cookie")
-        # After an error here, Flask calls again with its error page. That must not wait again.
+        # After an error here, Flask calls this method again, for its error page. That second call
+        # must not wait for the ring again.
         if not isinstance(session, Session) or session._failed:
             return
         session._failed = True
@@ -216,7 +218,7 @@ class Sessions(SessionInterface):
         if not due and edit.after == edit.before:
             return None
         if session._just_ended and edit.remembered:
-            return None  # the request left the browser before a logout deleted "remember me"
+            return None  # this request was sent before a logout deleted the "remember me" cookie
         if session._replaced and not (edit.renewed and edit.after):
             return None  # a cookie from here would replace the newer one
         if session.id:
@@ -249,8 +251,8 @@ class Sessions(SessionInterface):
         return Edit(before, after, renewed=renewed, cleared=session._cleared, remembered=remembered)
 
     def _encode(self, value: Any) -> str | list[Any]:
-        """Flask's tagged JSON. What that refuses, such as a set, is left to the handle's
-        serializer, in a list of one item."""
+        """Encode a value as Flask's tagged JSON. A value that Flask cannot encode, such as a set,
+        is returned in a list of one item, and dynamokv's serializer encodes it later."""
         # This raises ``ValueTooLarge`` for a value whose JSON would be too large to store.
         check_text(value, Internals(self._kv).scope.serializer)
         try:

@@ -18,7 +18,7 @@ with extra("flask-caching"):
     from flask_caching.backends.base import BaseCache
 
 DEFAULT_PREFIX: Final = "flask_cache_"
-"""What Flask-Caching takes without ``CACHE_KEY_PREFIX``."""
+"""The prefix that Flask-Caching uses if ``CACHE_KEY_PREFIX`` is not set."""
 
 
 class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
@@ -37,9 +37,10 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
         """Return the cache of an application.
 
         Raises:
-            ConfigError: no setting names a ring. Or the cache has the default prefix or an empty
-                one, although it had a Redis database of its own, or another application of this
-                process has that prefix too.
+            ConfigError: no setting names a ring. It is also raised if the cache has no prefix of
+                its own, and could therefore mix with another cache. That is assumed if the settings
+                still name a Redis database other than 0, or if another application of this process
+                has the same prefix.
         """
         options = {"key_prefix": config.get("CACHE_KEY_PREFIX"), **kwargs}
         options.setdefault("evict", config.get("CACHE_DYNAMOKV_EVICT", True))
@@ -67,8 +68,9 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
         return cache
 
     def _is_twin(self, other: object) -> bool:
-        """An application factory may be called again, as by each test, while an earlier instance
-        of the application still lives. Both instances are meant to have the same cache."""
+        """Whether ``other`` is the cache of another instance of the same application. Tests often
+        call an application factory again while an earlier instance still lives. Both instances are
+        meant to have the same cache."""
         ours, theirs = self._application, _application_of(other)
         if ours is None or theirs is None:
             return False
@@ -86,6 +88,6 @@ def _other_application(cache: DynamoKVCache, app: Flask) -> str | None:
 
 
 def _had_own_database(config: dict[str, Any]) -> bool:
-    """Whether a setting that is left from Redis names another database than the default."""
+    """Whether a leftover Redis setting names a database other than the default, 0."""
     named = f"/{config.get('CACHE_REDIS_DB')} {config.get('CACHE_REDIS_URL')}"
     return re.search(r"(/|db=)[1-9]\d*($|[ ?&])", named) is not None

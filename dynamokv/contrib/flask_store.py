@@ -1,23 +1,27 @@
 """Sessions as atomic keys, changed by compare-and-set. Format: ``docs/formats/flask-session.md``.
 
 The browser's cookie holds the id, which is the key. Several requests of one browser may overlap, so
-each saves only its own ``Edit``. A login or a logout *ends* the id, and may give it a *successor*.
+each saves only its own ``Edit``. A login or a logout *ends* the id, and may give it a *successor*:
+a new id that replaces it.
 
 - An id is live until it ends, and never becomes live again. Each write either creates a new random
   id, or is conditional on the version at which the session was read as live. So no slow or repeated
   write can bring a session back.
 - An ended id leaves a tombstone, which tells slow requests how it ended and what replaced it. The
-  id of the successor is never sent to them: an attacker may know the old id.
+  id of the successor is never sent in the response to such a request, because the request may come
+  from an attacker who knows the old id.
 - A successor is stored before its predecessor ends. A failure in between logs no user out.
-- Format 1, the older one, has a session in an ordinary key. That key is kept, because 0.9.0 would
-  otherwise take the id for ended. The atomic key holds the session's later changes, and its
-  tombstone. If the atomic key has a live record without the field ``format_1``, the session has
-  been converted, and the ordinary key no longer counts.
+- The older format 1 stores a session in an ordinary (not atomic) key. That key is kept, because a
+  process that runs dynamokv 0.9.0 would otherwise conclude that the id has ended. The atomic key of
+  the same name holds the session's later changes, and its tombstone. If the atomic key has a live
+  record without the field ``format_1``, the session has been converted, and the ordinary key no
+  longer counts.
 
 A save is a three-way merge: the changes of one request are applied to what is stored now.
 
-- The unit is the entry. Two values of one entry are never mixed, because half of one user's record
-  and half of another's is worse than either. Flashed messages are the one exception.
+- The merge treats each entry of the session as a whole. Two values of one entry are never mixed,
+  because half of one user's record and half of another's is worse than either. Flashed messages are
+  the one exception.
 - A removal wins over a concurrent change. Otherwise a request that refreshes a token would undo the
   logout that removed it.
 """
@@ -40,8 +44,9 @@ from dynamokv.api.plumbing.tracing import traced
 from dynamokv.util.logs import get_logger
 
 Entries: TypeAlias = dict[str, Any]
-"""The entries of a session by name, each in its stored form: a string in Flask's tagged JSON, or a
-list with the value as its only item, if that is of format 1 or Flask cannot encode it."""
+"""The entries of a session by name, each in its stored form: usually a string in Flask's tagged
+JSON. A value that comes from format 1, or that Flask cannot encode, is stored as a list with the
+value as its only item."""
 
 FLASHES: Final = "_flashes"
 """The entry in which Flask queues flashed messages."""
@@ -52,11 +57,12 @@ class Edit:
     """What one request did to its session.
 
     Attributes:
-        before: the entries that it read.
-        after: the entries that it left.
-        renewed: it wants a new id.
-        cleared: it called ``clear()``, which also removes entries that it has not read.
-        remembered: it logged a user in by a "remember me" cookie, without any act of that user.
+        before: the entries that the request read.
+        after: the entries as they were at the end of the request.
+        renewed: the request wants a new session id.
+        cleared: the request called ``clear()``, which also removes entries that it has not read.
+        remembered: the request logged a user in by a "remember me" cookie, without any act of that
+            user.
     """
 
     before: Entries
@@ -96,10 +102,10 @@ class Edit:
 
     def survivors(self, current: Entries) -> Entries:
         """The entries that the request may take into a session of its own, after another request
-        has ended the one that it read. ``current`` is the content of the successor.
+        has ended the session that this request read. ``current`` is the content of the successor.
 
         Nothing is copied from the successor, since this request may be an attacker's who knows the
-        old id. And no entry that the successor has lost comes back.
+        old id. An entry that was removed in the successor is not brought back either.
         """
         written = self.written
         return {
@@ -112,7 +118,9 @@ class Edit:
 
 
 def _merge_flashes(*texts: str | None) -> str | None:
-    """The stored messages, without those that the request has shown, and with its new ones."""
+    """Merge three JSON lists of flashed messages: what the request read, what it left, and what the
+    ring holds now. The result is the ring's list, minus the messages that the request has shown,
+    plus those that it has added."""
     read, left, held = (json.loads(text or "[]") for text in texts)
     for message in read:
         if message in left:
@@ -128,26 +136,28 @@ FORMAT: Final = 2
 
 ID_BYTES: Final = 32
 ID_PREFIX: Final = "v2."
-"""Ids of format 1 have no prefix. So only they cost a read of the ordinary bucket."""
+"""Ids of format 1 lack this prefix. An id with it needs no read of the ordinary bucket."""
 
 WELL_FORMED_ID: Final = re.compile(r"(v2\.)?[A-Za-z0-9_-]{1,128}")
 
 ATTEMPTS_MAX: Final = 200
-"""Compare-and-set attempts of one save. An attempt fails only if another request of the same
-browser has succeeded, and browsers send about a hundred requests at once at most."""
+"""The most compare-and-set attempts of one save. An attempt fails only if another request of the
+same browser has succeeded, and browsers send about a hundred requests at once at most."""
 
 HANDOVER_SECONDS: Final = 5.0
 """For this long after an id has ended, requests that carry it are assumed to have left the browser
-before the new cookie arrived. A longer time would hold up a browser that never got that cookie."""
+before the new cookie arrived. If the id was replaced, such requests get no cookie unless they log
+in, so a longer time would keep a browser that never got the new cookie from starting a session."""
 
 REFRESH_SECONDS_MIN: Final = 1.0
 """An unchanged session's lifetime is restarted at most this often (or every hundredth of a short
-lifetime). So the many requests of one page cost one write. A cookie's expiry is no more exact."""
+lifetime). So the many requests of one page cost one write. Little is lost, since a cookie's expiry
+is also exact only to the second."""
 
 PROMPT_SECONDS: Final = 0.02
-"""A save must not send the cookie of an id that has ended meanwhile, so a slow write is followed by
-a read. A write that is confirmed within this time needs none: the answer to that read could be just
-as old when it arrives."""
+"""A save must not send the cookie of an id that another request has ended meanwhile. So after a
+slow write, the record is read again. A write that is confirmed within this time needs no such read,
+because the answer to the read could be just as outdated when it arrives."""
 
 
 class Ending(StrEnum):
@@ -166,9 +176,9 @@ class Record:
     """What is stored under an id.
 
     Attributes:
-        version: of the atomic key; 0 if there is none.
-        age_seconds: the time since it was saved or ended; infinite if that is unknown.
-        ending: None while the session is live.
+        version: the version of the atomic key; 0 if that key does not exist.
+        age_seconds: the time since the session was saved or ended; infinite if that is unknown.
+        ending: how the id ended; None while the session is live.
         successor: the id that replaced this one, if any.
         format_1: the entries in the ordinary bucket, for an id of format 1.
     """
@@ -252,7 +262,8 @@ class SessionStore:
         for attempt in range(ATTEMPTS_MAX):
             record = opened if needs_no_read and attempt == 0 else self._follow_renewals(id)
             if edit.remembered and (record.ending or record.id != id):
-                # A logout may have ended the id. If not, "remember me" logs the next request in.
+                # Save nothing: a logout may have ended the id, and this request must not undo it.
+                # If there was no logout, the "remember me" cookie logs the next request in.
                 return None
             try:
                 if record.ending:
@@ -281,7 +292,8 @@ class SessionStore:
             return self._end(record, Ending.RENEWED if entries else Ending.CLEARED, entries)
         if not entries:
             return self._end(record, Ending.EMPTIED, {})
-        # Another request may end the id during this write. Its cookie must then not be sent again.
+        # Another request may end the id during this write. The id must then not be sent to the
+        # browser again.
         if not self._write(record, entries) and self.read(record.id).ending:
             return None
         return record.id
@@ -293,8 +305,9 @@ class SessionStore:
         if not edit.renewed:
             self._write(record, edit.applied_to(record.entries, overwrite=False))
             return None
-        # This is a logout, which has to hold in the successor too, or a second login. After a
-        # double click the browser has dropped the first answer, and needs a cookie from this one.
+        # This request wants a new id too. Either it is a logout, whose removals must also apply to
+        # the successor, or it is a second login. After a double click on a login, the browser has
+        # dropped the first response, and needs a cookie from this request.
         removed = edit.removed
         rest = {name: value for name, value in record.entries.items() if name not in removed}
         self._write(record, rest)
@@ -327,11 +340,12 @@ class SessionStore:
         return False
 
     def _is_fresh(self, record: Record) -> bool:
-        """Whether its lifetime was restarted so recently that it need not be again."""
+        """Whether the session's lifetime was restarted so recently that no refresh is due."""
         return abs(record.age_seconds) < min(REFRESH_SECONDS_MIN, self._ttl / 100)
 
     def _end(self, record: Record, ending: Ending, entries: Entries) -> str:
-        """End an id. Returns that of a new session with ``entries``, or ``""`` without any."""
+        """End an id. Returns the id of a new session with ``entries``, or ``""`` if there are no
+        entries."""
         successor = self.create(entries)
         try:
             tombstone = {"ended": ending.value, "successor": successor}
@@ -356,8 +370,9 @@ class SessionStore:
         return self._ttl if id.startswith(ID_PREFIX) else 2 * self._ttl
 
     def _replace(self, record: Record, fields: dict[str, Any], ttl: float) -> bool:
-        """Compare and set. A write with an unknown outcome is retried once, idempotently, since the
-        browser would lose its session if the id had ended without a new cookie.
+        """Compare and set. A write with an unknown outcome is retried once, idempotently. That
+        write may have ended the id, and if this call raised, the browser would get no new cookie
+        and lose its session.
 
         Returns:
             Whether the first attempt was confirmed promptly.

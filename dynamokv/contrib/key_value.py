@@ -1,13 +1,15 @@
 """A store for py-key-value, and so for FastMCP: docs/libraries/key-value.md.
 
 All collections share one atomic bucket, so every call sees the writes before it, and ``delete``
-says truly whether it deleted. An entry is the library's JSON document, as in its Redis store.
+reliably reports whether the key existed. An entry is the library's JSON document, as in its Redis
+store.
 
 Rules:
     - The keys of a collection share a prefix. No such prefix is the start of another, whatever
       characters the names have, so listing or destroying one collection never touches another.
-    - A name that is too long for the ring is hashed. Listings find it in the entry.
-    - A batch in which a key failed raises, and does not report that key as missing.
+    - A collection name or key that is too long for the ring is hashed. A listing reads the original
+      key from the entry's document.
+    - If one key of a batch fails, the call raises. It does not report that key as missing.
 """
 
 from __future__ import annotations
@@ -43,17 +45,19 @@ _STORES: Final = (dynamokv.BlockingStore, dynamokv.AsyncStore)
 
 COLLECTION_BYTES_MAX: Final = 200
 KEY_BYTES_MAX: Final = 800
-"""Longer names are hashed, so that both fit into the ring's 1,024 bytes."""
+"""A longer collection name or key is hashed, so that the two together fit into the ring's limit of
+1,024 bytes for a key."""
 
 KEYS_DEFAULT: Final = 10_000
 """The most keys that a listing returns without a ``limit``, as in the library's own stores."""
 
 TTL_MIN: Final = 0.001
-"""The ttl of an entry that has expired before it is written. It must still replace the old
-value."""
+"""The ttl of an entry that has expired before it is written. Such an entry is written anyway,
+because it must replace the old value."""
 
 _OPENED: Final = Adapters("bucket")
-"""The stores of this process, so that none destroys keys in a bucket that another uses too."""
+"""The stores of this process. A store refuses to destroy keys in a bucket that another of these
+stores also uses."""
 
 
 @traced(
@@ -67,12 +71,13 @@ class DynamoKVStore(
     """A py-key-value store in a ring. Pass either ``url`` or ``client``.
 
     An entry is stored as the library's JSON text under ``COLLECTION/:KEY``, with the collection's
-    name percent-encoded. ``#`` and a SHA-256 hash replace a ``COLLECTION`` of over 200 bytes, and
-    the ``:KEY`` of a key of over 800.
+    name percent-encoded. A ``COLLECTION`` of over 200 bytes is replaced by ``#`` and its SHA-256
+    hash. So is ``:KEY`` if the key has over 800 bytes.
 
     Args:
-        url: a URL for ``dynamokv.from_url``. A member starts in the background. Otherwise, and in a
-            forked child or after ``close()``, the next call connects. Any event loop may use it.
+        url: a URL for ``dynamokv.from_url``. If it describes a member, that member starts in the
+            background. A client connects at the first call. After a fork or ``close()``, the next
+            call connects again. Any event loop may use the store.
         client: a member or client of yours, blocking or asyncio. The store does not close it,
             and ignores its ``ttl``.
         bucket: the name of the atomic bucket that holds all collections.

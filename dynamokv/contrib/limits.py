@@ -2,16 +2,17 @@
 
 Importing this module registers the URL schemes ``dynamokv://`` and ``async+dynamokv://``.
 
-Each limit is one atomic key. A fixed window is a counter. The other two strategies are pure
-functions from a window to the next one, which ``update`` applies.
+Each limit is one atomic key. A fixed window is a counter. The other two strategies, the moving and
+the sliding window, are pure functions from a window's stored state to its next state. The atomic
+bucket's ``update`` applies them.
 
 Rules:
     - A hit passes only after the ring has confirmed it. If its outcome is unknown, the call raises
       and the hit may be counted: too few requests may pass, but never too many.
-    - Each ``update`` is given an explicit timeout. The default one does not count the time spent
-      behind earlier callers, so a flood of hits on one key would queue without bound.
-    - A moving or sliding window writes nothing for a hit that it refuses, so a flood of requests
-      does not compete with those that may pass.
+    - Each ``update`` is given an explicit timeout. The default timeout does not count the time
+      spent waiting for earlier callers, so a flood of hits on one key would queue without bound.
+    - A moving or sliding window writes nothing for a hit that it refuses, so a flood of refused
+      requests does not slow down the requests that may pass.
     - Each strategy has its own keys, so that processes with different strategies can run together
       during a deployment.
     - The log of a moving window is bounded, because each hit rewrites it.
@@ -40,7 +41,8 @@ BUCKET: Final = "LIMITS"
 """The default ``key_prefix``, which is also that of the library's Redis storage."""
 
 KEY_BYTES_MAX: Final = 1000
-"""A longer key is hashed, to fit into the ring's 1,024 bytes together with its strategy."""
+"""A longer key is hashed, so that it fits into the ring's limit of 1,024 bytes together with the
+name of its strategy."""
 
 EXACT_ENTRIES: Final = 200
 """The log of a moving window records this many exact times. Beyond that, the window is divided into
@@ -90,10 +92,10 @@ class DynamoKVStorage(
     """The blocking storage, for all three strategies. A member starts in the background, and a
     client connects at its first call. Both connect again in a forked child.
 
-    A fixed window is stored as its count under ``fixed:KEY``, a moving window as ``[time in ms,
-    cost]`` for each hit under ``moving:KEY``, and a sliding window as ``[start in ms, previous
-    count, current count]`` under ``sliding:KEY``. A key of over 1,000 bytes has ``#`` and its
-    SHA-256 hash in place of ``:KEY``.
+    A fixed window is stored under ``fixed:KEY``, as its count. A moving window is stored under
+    ``moving:KEY``, as ``[time in ms, cost]`` for each hit. A sliding window is stored under
+    ``sliding:KEY``, as ``[start in ms, previous count, current count]``. A key of over 1,000 bytes
+    has ``#`` and its SHA-256 hash in place of ``:KEY``.
 
     Args:
         uri: a URL for ``dynamokv.from_url``.
@@ -188,8 +190,8 @@ class AsyncDynamoKVStorage(
     aio.storage.MovingWindowSupport,
     aio.storage.SlidingWindowCounterSupport,
 ):
-    """The asyncio storage, for any event loop. Its arguments, and the limits that it sees, are
-    those of ``DynamoKVStorage``."""
+    """The asyncio storage, for any event loop. It takes the same arguments as ``DynamoKVStorage``,
+    and both classes share the stored limits."""
 
     STORAGE_SCHEME = ["async+dynamokv"]  # noqa: RUF012 (the base class declares it so)
     _bucket: dynamokv.AsyncAtomicBucket[Any]
@@ -267,7 +269,8 @@ class AsyncDynamoKVStorage(
 
 
 def _name(strategy: bytes, key: str) -> bytes:
-    """The atomic key of a limit. Requests choose parts of ``key``, so any text must do."""
+    """The atomic key of a limit. Parts of ``key`` come from web requests, so any text must be
+    accepted."""
     encoded = key.encode(errors="surrogatepass")
     if len(encoded) > KEY_BYTES_MAX:
         return strategy + b"#" + hashlib.sha256(encoded).hexdigest().encode()
@@ -311,7 +314,7 @@ def _hit_moving(limit: int, expiry: int, amount: int, log: _Log | None) -> _Log:
 
 
 def _moving_ttl(expiry: int) -> float:
-    """The log outlives its last hit, also if the time of that hit was rounded up."""
+    """The ttl of a log. It has one extra step, because the time of a hit may be rounded up."""
     return expiry + expiry / EXACT_ENTRIES
 
 
@@ -333,7 +336,8 @@ class _Periods(NamedTuple):
 
     @classmethod
     def at(cls, now: int, length: int, stored: list[int] | None) -> _Periods:
-        """The first period begins with the first hit, as in the library's Redis storage."""
+        """The periods at the time ``now``. The first period begins with the first hit, as in the
+        library's Redis storage."""
         found = cls(*stored) if stored else cls(now, 0, 0)
         if now >= found.start + 2 * length:
             return cls(now, 0, 0)

@@ -1,26 +1,29 @@
-"""The channels and groups of one process, for the layer for Django Channels (``channels``).
+"""The channels and groups of one process, for the Django Channels layer in ``channels.py``.
 
 A *channel* here is Django's: a named mailbox on which a consumer receives. A *group* is a set of
-channels. All processes share one pub/sub channel of the ring, on which a listener thread gets each
-payload, or ``MISSED`` where some may have been lost.
+channels. All processes share one pub/sub channel of the ring, on which each process has a listener
+thread. That thread gets each published payload, and gets the item ``MISSED`` wherever payloads may
+have been lost.
 
 Rules:
     - Every message goes to every listening process, which keeps it only for its own channels.
     - A payload is ``verb name body``. Only receivers decode the body, so each gets its own copy.
-    - A change of a group takes effect at its place among the messages. For that, the process
-      publishes a marker, and applies the change when the marker comes back, or as soon as the
-      marker may have been lost.
-    - Channels never says that a consumer has ended. The signs are a cancelled ``receive``, and the
-      end of the task that made the channel. Neither is certain, so the channel stays for a while.
+    - Joining or leaving a group must take effect in order with the messages. So the process
+      publishes a marker, and applies the change when its listener receives that marker, or as soon
+      as the marker may have been lost.
+    - The Channels library never says that a consumer has ended. The signs are a cancelled
+      ``receive``, and the end of the task that made the channel. Neither sign is certain, so the
+      channel stays for a while.
     - Waiting messages are bounded in bytes for all channels together. At that bound, the fullest
-      channels drop messages, so a stuck consumer does not cost the others theirs.
+      channels drop messages, so a stuck consumer does not make other consumers lose messages.
     - A *gap* is a place where payloads may have been lost, and with them changes of groups. So the
       ring also stores the groups of *named* channels, on which any process may receive.
     - After a gap, the groups of a named channel are replaced by the stored ones. But the channel
       stays in a group whose stored copy may have expired. Otherwise a worker that has run for
       longer than ``group_expiry`` would lose its groups at any gap.
-    - After a gap, any other channel repeats the changes that other processes have stored for it.
-      Where its own process has changed the same group, the wall clocks decide which came last.
+    - For a channel that is not named, the ring stores the changes that other processes make to its
+      groups. After a gap, these changes are applied again. If the channel's own process has changed
+      the same group, the wall clocks decide which change came last.
 """
 
 from __future__ import annotations
@@ -46,19 +49,21 @@ GROUP_DISCARD: Final = b"group_discard"
 MARKER: Final = b"marker"
 
 WAITING_BYTES_MAX: Final = 64 * limits.MiB
-"""Messages that wait in all channels of a process. One that waits in several counts once."""
+"""The most bytes of messages that may wait in all channels of a process together. A message that
+waits in several channels counts once."""
 
 KEPT_SHARE: Final = 0.75
 """An overflow drops messages until this share of ``WAITING_BYTES_MAX`` is left. So the waiting
 bytes need not be counted again at the very next message."""
 
 Changes: TypeAlias = dict[str, int]
-"""For each ``verb group``, the last time of that change, in nanoseconds of the wall clock."""
+"""Maps a change, such as ``"group_add chat"``, to the time at which it was last made, in
+nanoseconds of the wall clock."""
 
 
 def is_named(channel: str) -> bool:
-    """Whether any process may receive on a channel, as ``runworker`` does. The others were made by
-    ``new_channel``, and belong to one process."""
+    """Whether any process may receive on a channel, as ``runworker`` does. All other channels were
+    made by ``new_channel``, and belong to one process."""
     return "!" not in channel
 
 
@@ -66,13 +71,14 @@ class Channel:
     """A channel on which this process receives.
 
     Attributes:
-        groups: each with the monotonic time at which its stored copy, if any, may expire.
+        groups: the channel's groups. For each, the monotonic time at which the ring's record of the
+            membership, if there is one, may expire.
         changed: when this process last changed each group, as in ``Changes``. The layer sets this.
-        maker: the task that has called the layer's ``new_channel``, which sets this. A consumer
-            runs in that task.
+        maker: the task that made the channel by calling the layer's ``new_channel``. A consumer
+            runs in that task. ``new_channel`` sets this attribute.
         is_received: ``receive`` has been called.
-        is_cancelled: its last use was a ``receive`` that was cancelled.
-        used: the time of that use, on the monotonic clock.
+        is_cancelled: the channel's last use was a ``receive`` that was cancelled.
+        used: the time of the channel's last use, on the monotonic clock.
     """
 
     def __init__(self, name: str, capacity: int) -> None:
@@ -87,7 +93,8 @@ class Channel:
     async def get(self) -> Any:
         """The next item of its mailbox."""
         if self._has_lost_its_maker():
-            self.maker = None  # it is used without that task, so it is no consumer's
+            # The channel is used after its maker has ended, so it belongs to no consumer.
+            self.maker = None
         self.is_received = True
         is_cancelled = True
         try:
@@ -100,7 +107,7 @@ class Channel:
 
     @property
     def is_abandoned(self) -> bool:
-        """Whether it looks as if nothing will receive on it here."""
+        """Whether it looks as if nothing in this process will receive on the channel."""
         if not self.is_received:
             return is_named(self.name)
         return not self.mailbox.is_awaited and (self.is_cancelled or self._has_lost_its_maker())
@@ -116,10 +123,10 @@ class LocalChannels:
     Args:
         capacity: returns how many messages the channel of a name may queue.
         expiry: seconds for which an unused channel stays if it is abandoned.
-        group_expiry: the same for any other channel.
+        group_expiry: seconds for which an unused channel stays if it is not abandoned.
         stored_groups: reads the set of a named channel's groups from the ring, with its ``ttl``.
-        stored_changes: reads the changes that other processes have made to the groups of these
-            channels, which are not named ones.
+        stored_changes: takes a list of channels that are not named, and reads the changes that
+            other processes have made to their groups.
     """
 
     def __init__(
@@ -147,7 +154,7 @@ class LocalChannels:
         # The named channels whose stored groups have yet to be read.
         self._unread: dict[str, None] = {}
         self._may_lack_changes = False  # after a gap, the stored changes have yet to be read
-        # The bytes that waited at the last count, and all that have arrived since.
+        # An upper bound on the waiting bytes: the last count, plus all bytes that arrived since.
         self._bytes_at_most = 0
         self._next_sweep = self._next_read = 0.0
 
@@ -163,8 +170,9 @@ class LocalChannels:
             return channel
 
     def add(self, group: str, name: str, ttl: float | None = None) -> None:
-        """Add a channel to a group at once, if it is one of this process. ``ttl`` is that of the
-        stored groups, unless they have just been written."""
+        """Add a channel to a group at once, if the channel belongs to this process. ``ttl`` is the
+        remaining lifetime of the channel's groups in the ring. Omit it if they have just been
+        written."""
         with self._lock:
             if channel := self.channels.get(name):
                 channel.groups[group] = monotonic() + (ttl or self._group_expiry)
@@ -184,19 +192,22 @@ class LocalChannels:
         (self.add if verb == GROUP_ADD else self.discard)(group, name)
 
     def add_to_stored_groups(self, name: str) -> None:
-        """Let the listener read the groups of a named channel, and make them its own."""
+        """Have the listener read a named channel's groups from the ring, and add the channel to
+        those groups."""
         with self._lock:
             self._unread[name] = None
 
     def postpone(self, name: str, change: Callable[[], None]) -> bytes:
-        """Returns the marker at whose arrival this change of a channel is applied."""
+        """Postpone a change to a channel's groups. Returns a marker for the caller to publish. The
+        change is applied when the listener receives that marker."""
         with self._lock:
             marker = b"%s %s" % (MARKER, next(self._markers).encode())
             self._changes[marker] = name, change
             return marker
 
     def apply_now(self, marker: bytes) -> None:
-        """Apply the change of a marker that may never arrive, after its channel's earlier ones."""
+        """Apply a postponed change now, because its marker may never arrive. Earlier postponed
+        changes of the same channel are applied first."""
         with self._lock:
             if marker in self._changes:
                 name, _ = self._changes[marker]
@@ -226,8 +237,9 @@ class LocalChannels:
         self._read_groups()
 
     def _after_gap(self) -> tuple[list[Channel], Any]:
-        """Payloads may have been lost. So apply the changes that await markers, and have what is
-        stored read again. Returns all channels, and ``MISSED`` as their next item."""
+        """Payloads may have been lost. So apply the changes that await markers, and note that the
+        stored groups and changes must be read again. Returns all channels, and ``MISSED`` as their
+        next item."""
         changes = self._changes
         self._changes = {}
         for _, change in changes.values():
@@ -278,8 +290,8 @@ class LocalChannels:
                         self.change(verb.encode(), group, name)
 
     def _take_groups(self, name: str, stored: Any) -> None:
-        """Replace a named channel's groups by the stored ones. Those that may have expired in the
-        ring stay."""
+        """Replace a named channel's groups by the stored ones. The channel stays in a group whose
+        stored copy may have expired."""
         with self._lock:
             del self._unread[name]
             if channel := self.channels.get(name):
@@ -290,7 +302,9 @@ class LocalChannels:
                 self.add(group, name, stored.ttl)
 
     def _make_room(self) -> None:
-        """Count the bytes that wait. While they are too many, halve the fullest channels."""
+        """Count the bytes that wait. If they are too many, drop messages from the fullest channels:
+        the size that a channel may have is halved again and again, until the total is low
+        enough."""
         with self._lock:
             channels = list(self.channels.values())
         waiting = [body for channel in channels for body in channel.mailbox.payloads()]

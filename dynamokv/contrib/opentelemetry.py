@@ -1,7 +1,7 @@
 """OpenTelemetry instrumentation: one client span for each call of the application.
 
-It attaches at ``api/plumbing/tracing.py``, and imports no adapter: ``opentelemetry-instrument``
-runs before Django has settings.
+It wraps the methods that are registered in ``api/plumbing/tracing.py``. It imports no adapter,
+because ``opentelemetry-instrument`` loads this module before Django has its settings.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class DynamoKVInstrumentor(instrumentor.BaseInstrumentor):  # type: ignore[misc,
     """
 
     def instrumentation_dependencies(self) -> Collection[str]:
-        """No packages, because the instrumentor is part of the one that it traces."""
+        """No packages are required, because the instrumentor is part of dynamokv itself."""
         return ()
 
     def _instrument(self, **kwargs: Any) -> None:
@@ -43,6 +43,7 @@ class DynamoKVInstrumentor(instrumentor.BaseInstrumentor):  # type: ignore[misc,
         attach(lambda owner, name, method: TracedMethod(tracing, owner, name).wrap(method))
 
     def _uninstrument(self, **kwargs: Any) -> None:
-        # ``detach`` restores the methods, but somebody may have kept a bound wrapper.
+        # ``detach`` restores the methods. But the application may have kept a bound method that is
+        # still wrapped, so the wrappers are turned off too.
         self._tracing.is_on = False
         detach()

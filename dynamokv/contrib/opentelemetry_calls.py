@@ -1,8 +1,9 @@
-"""What a span says about a traced call: its operation, its bucket, and which errors are answers.
+"""What a span says about a traced call: its operation, its bucket, and which errors mean a miss.
 
-Each function gets the ``TracedClass`` that a class has declared with ``@traced``. Its ``methods``
-are the traced ones. Its ``store`` names the attribute that holds an instance's handle: ``""`` if
-the instance is one itself, and None if it has none. Its ``cache`` is set for a cache adapter.
+Each function gets the ``TracedClass`` that a class has declared with ``@traced``. In that
+declaration, ``methods`` lists the traced methods. ``store`` names the attribute in which an
+instance keeps its dynamokv handle. It is ``""`` if the instance is itself a handle, and None if the
+instance has no handle. ``cache`` is set only for a cache adapter.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
 """Client spans by OpenTelemetry's conventions for databases, and the wrappers that make them.
 
 ``TracedMethod.wrap`` replaces one method of a class that is declared with ``@traced``. That
-declaration, its ``owner``, says which methods only read, and which are lazy: ``listings`` return an
-iterator, and ``generators`` a generator of requests. Their span lasts until that is exhausted.
+declaration, called ``owner`` here, says which methods only read, and which are lazy. A lazy method
+returns an iterator (``listings``) or a generator of requests (``generators``). Its span lasts until
+the iterator or generator is exhausted.
 
 Rules:
-    - The outermost call gets the span. It is kept in a context variable, so the calls that it makes
-      get none, and other threads and tasks do not disturb it.
+    - Only the outermost call gets a span. The running call is kept in a context variable. So a
+      nested call can tell that it needs no span, and other threads and tasks are not affected.
     - A read is marked as local if this host's memory answered it, without a wait for any member.
     - What is known before the call is set at the start of its span, where samplers can see it.
     - A span records only the class of an error, because the message may contain a key.
@@ -43,8 +44,9 @@ _END: Final = object()
 
 
 class CallSpan:
-    """The span of one call. What runs within ``with`` is part of that call. ``miss`` is the class
-    of the exception, if any, by which the call reports a missing key, and which is no failure."""
+    """The span of one call. What runs within ``with`` is part of that call. Some calls report a
+    missing key by an exception, which is no failure. ``miss`` is the class of that exception, or
+    None."""
 
     def __init__(self, span: trace.Span, miss: type | None) -> None:
         self.span = span
@@ -57,7 +59,8 @@ class CallSpan:
         traced_call.set(self)
 
     def __exit__(self, _class: object, error: BaseException | None, _traceback: object) -> None:
-        # The garbage collector closes an abandoned coroutine in whatever context it runs in.
+        # The garbage collector may close an abandoned coroutine in the middle of another call. That
+        # other call must stay the current one.
         if traced_call.get() is self:
             traced_call.set(None)
         if error is not None:
@@ -81,7 +84,8 @@ class CallSpan:
             self.span.set_status(trace.StatusCode.ERROR)
 
     def checked(self, result: Any) -> Any:
-        """Returns the result. A batch has failed if one of its keys has."""
+        """Note on the span what the result shows, and return the result. A batch counts as failed
+        if one of its keys has failed."""
         if type(result) is BatchResult and result.errors:
             self.note_error(next(iter(result.errors.values())))
         receipt = result.receipt if type(result) is Entry else result
@@ -125,7 +129,8 @@ class Tracing:
     def __init__(self, tracer: trace.Tracer) -> None:
         self.tracer = tracer
         self.is_on = True
-        """A wrapper outlives ``uninstrument()`` where somebody has kept a bound method."""
+        """False after ``uninstrument()``. A wrapper can still be called then, if the application
+        has kept a bound method."""
 
     def wants_span(self) -> bool:
         """Whether a call that begins now gets a span."""
@@ -190,7 +195,8 @@ class TracedMethod:
         return awaited if inspect.iscoroutinefunction(method) else blocking
 
     def _with_callback(self, method: Function) -> Function:
-        """If the method takes a function of the application, make that run below the span."""
+        """If the method takes a function of the application, run that function with the call's span
+        as the current span."""
         if (name := CALLBACKS.get(self._operation)) is None:
             return method
         at = list(inspect.signature(method).parameters).index(name)
@@ -277,7 +283,8 @@ class TracedMethod:
 
 
 def _batch_size(args: tuple[Any, ...]) -> int:
-    """0 if it is unknown: ``len`` would run a lazy query, and counting would use up an iterator."""
+    """The number of keys in a batch, or 0 if it is unknown. Only plain collections are counted:
+    ``len`` would run a lazy query, and counting would use up an iterator."""
     kind = type(args[0])
     if kind is str:
         return len(args)  # cachelib takes each key as an argument
@@ -285,7 +292,7 @@ def _batch_size(args: tuple[Any, ...]) -> int:
 
 
 def _ring_name(store: Any) -> str:
-    """The name of the ring; the one in the settings while the store is not open."""
+    """The name of the ring. Until the store is open, the name is taken from its settings."""
     if store is None:
         return ""
     internals = Internals(store)

@@ -8,11 +8,11 @@
     REGISTRY.register(Collector(kv))  # beside the application's own metrics
 
 Rules:
-    - Names have their unit, and labels have few values: states, causes, regions, and the names of
-      counters and feeds, never keys, addresses or ids.
+    - A metric's name includes its unit. Labels have few distinct values: states, causes, regions,
+      and the names of counters and feeds. They never hold keys, addresses or ids.
     - Any worker of a web server may answer a scrape. So the histogram of a process's own calls has
-      the pid as a label. Otherwise Prometheus would take the counts of different workers for one
-      that jumps.
+      the pid as a label. Otherwise Prometheus would take the counts of different workers for a
+      single count that jumps up and down.
     - A scrape asks the member for figures that it keeps anyway. Only the backlogs of feeds are
       measured specially, in the background (``feed_backlogs.py``).
 """
@@ -79,7 +79,7 @@ GAUGES: Final = {
     "local_copies_bytes": ("local_copies_bytes", "Size of this process's local copies."),
     "watched_keys": ("watched_keys", "Keys that this process watches."),
 }
-"""Figures of ``metrics()``: their names here, and help texts."""
+"""For each gauge in ``metrics()``: its name in Prometheus, and its help text."""
 
 COUNTERS: Final = {
     "requests": "Requests that this member answered.",
@@ -99,7 +99,7 @@ LEASE_GAUGES: Final = {
     "lent_keys": ("lent_keys", "Keys that this member has lent, counted for each borrower."),
     "paused_borrowers": ("paused_borrowers", "Borrowers that are refused for delaying writes."),
 }
-"""The same for figures of ``status()["read_leases"]``."""
+"""The name in Prometheus and the help text of each gauge in ``status()["read_leases"]``."""
 
 REGION_GAUGES: Final = {
     "members": ("region_members", "Members of the region."),
@@ -108,7 +108,7 @@ REGION_GAUGES: Final = {
     "round_trip": ("region_round_trip_seconds", "Round trip to the region's nearest member."),
     "lag": ("region_lag_seconds", "Age of the oldest write of this member that the region lacks."),
 }
-"""The same for each of ``status()["regions"]``."""
+"""The name in Prometheus and the help text of each gauge of a region in ``status()["regions"]``."""
 
 FEED_GAUGES: Final = {
     "changes": ("feed_backlog_changes", "Changes of the feed that are not acknowledged."),
@@ -119,7 +119,7 @@ FEED_GAUGES: Final = {
     "behind": ("feed_behind", "1 from a quarter of max_backlog, or a backlog of an hour."),
     "lost": ("feed_lost", "1 while the feed lacks changes, and has to be made again."),
 }
-"""The same for each change feed."""
+"""The name in Prometheus and the help text of each gauge of a change feed."""
 
 STATES: Final = ("up", "slow", "down")
 
@@ -203,7 +203,8 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
         yield from _feeds(feeds, metrics["feeds_measured_ago"])
     for key, (name, text) in GAUGES.items():
         if metrics.get(key) is not None:
-            # Any worker may answer a scrape, so its own latency must not hide that of its member.
+            # Any worker process may answer a scrape. Report the greater of its own figure and its
+            # member's, so that a fast worker does not hide a slow member.
             value = max(metrics[key], metrics.get(f"member_{key}") or 0)
             yield GaugeMetricFamily(PREFIX + name, text, value)
     if latencies := metrics.get("latencies"):
@@ -291,7 +292,7 @@ def _local_reads(reads: Mapping[str, Any]) -> Iterator[Metric]:
 
 
 def exposition(status: Status, metrics: Mapping[str, Any]) -> tuple[str, bytes]:
-    """The type and the text of an answer to Prometheus."""
+    """The content type and the body of a response to Prometheus."""
 
     class Reading:
         def collect(self) -> Iterator[Metric]:

@@ -1,13 +1,15 @@
 """The metrics of a whole ring, as a client collects them from its members.
 
-A client cannot choose which member answers, so ``metrics()`` alone shows another member each time.
-Prometheus would take each fall of a counter for a restart, and report traffic on an idle ring.
+A client cannot choose which member answers, so ``metrics()`` alone may show a different member's
+figures each time. Prometheus would take each fall of a counter for a restart, and report traffic on
+an idle ring.
 
 Rules:
     - A counter is the sum over all members, and never falls: not when a member is silent, restarts
       or leaves.
-    - A *reading* asks the members for their metrics, and ends before the next one begins. An older
-      answer after a newer one would look like a restart.
+    - A *reading* asks the members for their metrics, and ends before the next one begins. If
+      readings overlapped, an older answer could arrive after a newer one, and would look like a
+      restart.
 """
 
 from __future__ import annotations
@@ -21,7 +23,8 @@ from dynamokv.config import ClientConfig
 from dynamokv.wire.status import Status
 
 REQUESTS_MAX: Final = 128
-"""Requests of one reading. In a larger ring, each reading renews the figures of some members."""
+"""The most requests of one reading. In a ring with more members than this, each reading renews the
+figures of only some members."""
 
 COUNTED: Final = ("requests", "request_seconds")
 """Figures that only grow. ``SUMMED`` and ``GREATEST`` are gauges, combined as their names say."""
@@ -37,7 +40,7 @@ OWN: Final = (
     "local_copy_hits", "local_copy_misses", "local_copies", "local_copies_bytes", "watched_keys",
     "cache_hits", "cache_misses", "sibling_reads", "local_reads",
 )  # fmt: skip
-"""Figures of the client itself, which are taken from its latest answer."""
+"""Figures of the client itself, which are taken from the latest result of its ``metrics()``."""
 BY_MEMBER: Final = (
     "storage_used", "storage_used_fraction", "requests", "hinted_keys", "member_read_latency_p99",
     "member_write_latency_p99",
@@ -48,7 +51,7 @@ _NO_CALLS: Final = {"calls": {}, "seconds": 0.0}
 
 
 def is_client(store: object) -> bool:
-    """Whether any member of the ring may answer this store's ``metrics()``."""
+    """Whether the store is a client, so that any member may answer its ``metrics()``."""
     return isinstance(getattr(store, "config", None), ClientConfig)
 
 
@@ -84,7 +87,7 @@ class RingMetrics:
             return self._combined(status, node_id)
 
     def _add(self, now: dict[str, Any]) -> str:
-        """Count what a member has done since its last answer. Returns its id."""
+        """Count what a member has done since its last answer. Returns the member's id."""
         node_id: str = now["node_id"]
         before = self._last.get(node_id, {"counters": {}})
         for name in COUNTED:
@@ -150,5 +153,6 @@ def _with_increase(
 
 
 def _increase(before: float, now: float) -> float:
-    """A counter that has fallen has begun again at 0, because its member has restarted."""
+    """How much a counter has grown. If it has fallen, its member has restarted, and the counter has
+    begun again at 0."""
     return now - before if now >= before else now

@@ -1,9 +1,9 @@
 """Detection of adapters that share a bucket by mistake.
 
 With Redis, two caches are often kept apart by the database numbers in their URLs. A ring has no
-such numbers, so both get one URL. If they have the same prefix, clearing one would also clear the
-other. Giving them separate buckets automatically would lose the keys that are already stored. So
-the call that would clear both is refused instead.
+such numbers, so both caches get the same URL. If they also have the same key prefix, clearing one
+would also clear the other. Giving them separate buckets automatically would lose the keys that are
+already stored. So the call that would clear both is refused instead.
 """
 
 from __future__ import annotations
@@ -62,7 +62,8 @@ class Adapters:
         return self._matching(adapter)
 
     def _matching(self, adapter: object) -> list[Any]:
-        # A list of the references is made in one step, so other threads may add meanwhile.
+        # ``keyrefs`` copies the references in one step, so it is safe if other threads add adapters
+        # meanwhile.
         alive = [it for reference in self._known.keyrefs() if (it := reference()) is not None]
         known = {id(it): found for it in alive if (found := self._known.get(it))}
         if id(adapter) not in known:
@@ -87,7 +88,8 @@ def is_same_ring(one: Any, other: Any) -> bool:
 
 
 def _places(store: Any) -> set[Hashable]:
-    """What leads a handle to its ring: its connection, its directory and its addresses."""
+    """The things by which a handle finds its ring: its connection, its directory and its
+    addresses."""
     config = getattr(store, "config", None)  # a bucket has none
     places: set[Hashable] = {Internals(store).connection_id}
     if directory := getattr(config, "data_dir", None):

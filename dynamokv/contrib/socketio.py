@@ -6,8 +6,8 @@
     sio = socketio.AsyncServer(client_manager=manager)
 
 Rules:
-    - They behave as ``RedisManager`` and ``AsyncRedisManager``: messages are JSON, and an event
-      that cannot be published during an outage is logged. Mistakes of the caller raise.
+    - The managers behave like ``RedisManager`` and ``AsyncRedisManager``: messages are JSON, and an
+      event that cannot be published during an outage is logged. Mistakes of the caller raise.
     - Each process has its own host id. Servers ignore messages with their own id, so workers that
       inherited one id through a fork would ignore each other.
     - A process accepts its first client only after it has tried to subscribe to the channel, so
@@ -44,19 +44,20 @@ Store: TypeAlias = BlockingStore | AsyncStore
 
 INBOX_MAX: Final = 10_000
 INBOX_LENGTH_MAX: Final = 32 * limits.MiB
-"""Messages from other servers that wait for an asyncio server, and their total length: some seconds
-of its work."""
+"""The most messages from other servers that may wait for an asyncio server, and their greatest
+total length. A server handles that much in a few seconds."""
 
 HANDED_OVER_MAX: Final = 16
-"""Messages that wait for a blocking server. Further ones wait in the subscription, which has limits
-for their number and their bytes."""
+"""The most messages in the inbox of a blocking server. Further messages wait in the subscription,
+which has limits for their number and their bytes."""
 
 _REGISTERS: Final = "pre_connect" if hasattr(PubSubManager, "pre_connect") else "connect"
 """The method by which a server registers a client. Older python-socketio has only ``connect``."""
 
 
 class _Host:
-    """What each process has of its own. ``inbox`` holds the messages of the other servers."""
+    """The state that each process needs for itself, and must not inherit through a fork. ``inbox``
+    holds the messages of the other servers."""
 
     def __init__(self, store: StoreGetter, channel: str, inbox: Any) -> None:
         self.id = uuid.uuid4().hex
@@ -68,7 +69,7 @@ class _Host:
     def _deliver(self, item: object) -> None:
         # The ``put`` of an asyncio inbox returns True when it begins to drop messages. A blocking
         # inbox waits instead, and returns None. Messages then pile up in the subscription, until
-        # that drops them.
+        # the subscription drops them.
         if self.inbox.put(item):
             log.warning("this server is too far behind, and drops new messages")
 
@@ -107,7 +108,7 @@ class _Manager:
 
     @host_id.setter
     def host_id(self, _: str) -> None:
-        """The base class sets an id that a forked child would inherit."""
+        """Ignore the id that the base class sets, because a forked child would inherit it."""
 
     def initialize(self) -> None:
         """Start the task that handles messages, once in each process. The server calls this."""
@@ -138,8 +139,9 @@ class _Manager:
         return self.json.dumps(data)
 
     def _messages(self: Any, item: Any) -> list[Any]:
-        """What the base class shall handle for an item of the inbox. The item ``MISSED`` stands
-        where messages may have been lost, and becomes the ``missed_event`` in each namespace."""
+        """The messages to pass to the base class for one item of the inbox. The item ``MISSED``
+        means that messages may have been lost. It is turned into one ``missed_event`` for each
+        namespace."""
         if item is not MISSED:
             return [item]
         event = {"method": "emit", "event": self._missed_event, "data": []}
@@ -157,7 +159,7 @@ class DynamoManager(_Manager, PubSubManager):  # type: ignore[misc]  # it has no
         write_only: True in a process that only emits, such as a Celery worker.
         logger, json: as for ``RedisManager``.
         missed_event: an event that this server emits to its clients when it may have missed events
-            of other servers. None: that is only logged.
+            of other servers. With None, the possible loss is only logged.
 
     Raises:
         ConfigError: the URL, the store or the channel is invalid.
@@ -175,7 +177,7 @@ class DynamoManager(_Manager, PubSubManager):  # type: ignore[misc]  # it has no
         super().initialize()
 
     def pre_connect(self, eio_sid: str, namespace: str) -> Any:
-        """Register a client, once this process listens or has failed to. The server calls this."""
+        """Register a client, after this process has tried to subscribe. The server calls this."""
         if not self.write_only:
             self.initialize()
             self._host.get().listener.start().result()
@@ -203,7 +205,7 @@ class AsyncDynamoManager(_Manager, AsyncPubSubManager):  # type: ignore[misc]  #
         return Mailbox(INBOX_MAX, INBOX_LENGTH_MAX)
 
     async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
-        """Register a client, once this process listens or has failed to. The server calls this."""
+        """Register a client, after this process has tried to subscribe. The server calls this."""
         if not self.write_only:
             self.initialize()
             await self._host.get().listener.started()

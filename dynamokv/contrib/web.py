@@ -9,13 +9,13 @@
 ``/``           a page that shows all this
 ==============  ==============================================================================
 
-``/readyz`` judges by the default consistency level of the store. A service whose buckets have
-another level names it, as in ``/readyz?consistency=ANY``.
+``/readyz`` judges by the default consistency level of the store. If a service's buckets use another
+level, name that level in the probe's URL, as in ``/readyz?consistency=ANY``.
 
 All paths are read-only and need no login, and an application may be public. So by default only the
-two probes are served, without their reasons. The rest are *details*, which the application has to
-ask for: they show addresses, paths, sizes, and the names of indexes and feeds with their buckets
-and fields, but no keys or values.
+two probes are served, without their reasons. Everything else is served only with ``details=True``,
+because it shows addresses, paths, sizes, and the names of indexes and feeds with their buckets and
+fields, but no keys or values.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ SHOWN: Final[Mapping[str, tuple[str, ...]]] = {
     "/": (),
 }
 """Each path, and the reports of the store that it shows. Indexes have a path of their own, because
-reading them takes a majority of owners, and the status has to work without one."""
+reading them needs a majority of owners, and ``/status.json`` has to work even without a
+majority."""
 
 PROBES: Final = ("/livez", "/readyz")
 
@@ -71,7 +72,8 @@ class Response(NamedTuple):
 
 def question(store: Any, name: str) -> Callable[[], Any]:
     """The function that returns a report named in ``SHOWN``: as a rule, the store's method of that
-    name. Indexes are read from the ring, or are an empty list for an object that is no store."""
+    name. The report ``indexes`` is read from the ring. If ``store`` is not a real dynamokv handle,
+    that report is an empty list."""
     if name == "indexes" and not hasattr(store, name):
         return Internals(store).stored_indexes if isinstance(store, BaseStore) else list
     return cast("Callable[[], Any]", getattr(store, name))
@@ -112,7 +114,8 @@ def _probe(status: Status, query: str, level: int | None) -> Response:
     if level is not None:
         ready = level in status["ready_at"]
         reason = reason or LEVEL_NOT_REACHED
-    # The status also has a reason for a host that is ready, but not healthy.
+    # The status also gives a reason if the host is ready but not healthy. A successful probe leaves
+    # that reason out.
     return readiness(ready, "" if ready else reason)
 
 
@@ -145,15 +148,16 @@ def failure(path: str, error: Exception) -> Response:
 
 
 def page_without_slash(mount: bytes) -> Response:
-    """The page at its mount point without the slash, where links need the mount's last segment.
-    They stay relative, because a proxy may have cut a prefix off the path."""
+    """The page, for a URL without the final slash, such as ``/ring``. A browser would resolve the
+    page's relative links against ``/``, so the mount's last segment is put before each link. The
+    links stay relative, because a proxy may have cut a prefix off the path."""
     page = answer("/", {})
     segment = quote(mount.rpartition(b"/")[2])
     return page._replace(body=page.body.replace(b'fetch("', f'fetch("./{segment}/'.encode()))
 
 
 def absent(path: str) -> Response:
-    """The answer for any other path."""
+    """The answer for a path that is not in ``SHOWN``."""
     return _json(404, f"unknown path {path}: use one of {', '.join(SHOWN)}")
 
 

@@ -66,8 +66,9 @@ class Monitor:
         return [found.body]
 
     def _answer(self, path: str, query: str) -> web.Response:
-        """``web.SHOWN`` names, for each path, the reports that it shows, such as ``status``.
-        ``web.question`` returns the function that gets one from the store."""
+        """The response for a path. ``web.SHOWN`` names, for each path, the reports that it shows,
+        such as ``status``. ``web.question`` returns the function that gets such a report from the
+        store."""
         if path not in web.SHOWN:
             return web.absent(path)
         if path == "/livez":
@@ -75,8 +76,8 @@ class Monitor:
         found: dict[str, Any] = {}
         try:
             for name in web.SHOWN[path]:
-                # A client combines the metrics of all members. ``SHOWN`` lists the status first,
-                # which names them.
+                # A client combines the metrics of all members. It needs the status to know the
+                # members, and ``SHOWN`` lists the status before the metrics.
                 if name == "metrics" and is_client(self._store):
                     found[name] = self._ring.read(self._store, found["status"])
                 else:
@@ -105,8 +106,9 @@ def join_in_background(
         startup_wait: in seconds. None waits until the member has joined.
 
     Raises:
-        ConfigError, JoinError, StorageError: as ``join`` does, within ``startup_wait``. Later, a
-            ``JoinTimeout`` begins another attempt, and any other error fails ``/livez``.
+        ConfigError, JoinError, StorageError: as for ``join``, if the join fails within
+            ``startup_wait``. After that time, nothing is raised: a ``JoinTimeout`` leads to another
+            attempt, and any other error makes ``/livez`` fail.
     """
     from dynamokv.api.for_adapters.background import BackgroundNode  # not for a client's Monitor
 
