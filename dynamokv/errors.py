@@ -16,16 +16,17 @@ RECOVER_ADVICE = "if the missing members will not return, run `python -m dynamok
 """How ``recover_advice`` begins. A message that contains this is not given the advice again."""
 
 ANY_ADDRESS = "ADDRESS"
-"""Stands for the ring in an advised command, if no running member is known."""
+"""The placeholder for an address in a suggested command, if no running member is known."""
 
 QUOTED_BITS_MAX = 256
-"""A message names only the size of a longer integer. Finding its digits takes quadratic time."""
+"""For an integer with more bits than this, a message gives only the number of bits, because
+converting a huge integer to digits takes quadratic time."""
 
 
 def recover_advice(contact: str = ANY_ADDRESS) -> str:
     """Advice for the last resort after a lost majority. In a message, it comes after the advice to
-    start the missing members. ``contact`` is the address of a running member. The text has no
-    quotes, which JSON escapes."""
+    start the missing members. ``contact`` is the address of a running member. The text avoids
+    quotation marks, because JSON output would escape them."""
     return (
         f"{RECOVER_ADVICE} {contact} --accept-loss`, which loses the writes that only they hold, "
         "and splits the ring if they are only cut off"
@@ -41,8 +42,8 @@ def one_line(text: str) -> str:
 
 
 def repr_of(value: object) -> str:
-    """How a message quotes a refused argument, for which ``repr`` may fail: it may be nested too
-    deeply, or have too many digits."""
+    """``repr`` of a refused argument, for a message. Returns a short description instead if the
+    argument is nested too deeply, or has too many digits."""
     if isinstance(value, int) and value.bit_length() > QUOTED_BITS_MAX:
         return f"{'a negative' if value < 0 else 'an'} integer of {value.bit_length():,} bits"
     try:
@@ -71,7 +72,7 @@ class DynamoKVError(Exception):
     """Whether a write has failed because a member is full, so that a retry is of no use."""
 
     cause = 0
-    """For dynamokv itself: the ``Cause`` of the failure that a member has answered."""
+    """For dynamokv itself: the ``Cause`` code with which a member has reported the failure."""
 
     def __str__(self) -> str:
         return one_line(super().__str__())
@@ -109,14 +110,15 @@ class InvalidValue(SerializationError):
       in a union.
     - Two classes of a union have the same fields. Add a ``Literal`` field that tells them apart.
     - A field of type ``Any`` holds a dataclass or enum. Declare its type.
-    - A validator changes the value at each read, as by hashing. Do that before you create the
-      object.
+    - A validator changes the value at each read, as by hashing. Make that change before you create
+      the object.
     - A ``field_serializer`` drops information. Give it ``when_used="json"``.
     - A default is invalid, as in ``tags: list[str] = None``. Correct the type, or set
       ``validate_default=True``.
     - The constructor does not restore an attribute. Make it an ordinary field.
-    - A ``datetime`` has a zone that is no ``ZoneInfo``, or the store has a custom ``serializer``,
-      which keeps only the offset. Use a ``ZoneInfo``; or store UTC, and a ``ZoneInfo`` field.
+    - A ``datetime`` would lose its time zone and keep only its offset. That happens if the zone is
+      not a ``ZoneInfo``, or if the store has a custom ``serializer``. Use a ``ZoneInfo``; or store
+      the time in UTC, with the ``ZoneInfo`` in a field of its own.
     """
 
 
@@ -135,8 +137,9 @@ class ConfigError(UsageError):
 
 
 class UpgradeRequired(UsageError):
-    """The call needs a later release, in this process or in a member, or a member has the setting
-    ``rollback_to``. Nothing was changed."""
+    """The call needs a later release of dynamokv than this process or a member runs. It is also
+    raised if the setting ``rollback_to`` of a member holds the needed feature back. Nothing was
+    changed."""
 
 
 class QuorumError(DynamoKVError):
@@ -176,7 +179,7 @@ class Unavailable(QuorumError):
     summary = "too few owners are reachable, so nothing was changed"
 
     def _counts(self) -> str:
-        # Nobody was asked, so ``got`` would read as if not even this member were there.
+        # No replica was asked, so "got 0" would wrongly suggest that even this member is down.
         return f"needed {self.needed}" if self.needed else ""
 
 
@@ -184,13 +187,14 @@ class Indeterminate(QuorumError, TimeoutError):
     """Too few owners confirmed a write in time, so its outcome is unknown. The write is not
     rolled back, and may still take effect.
 
-    A worker (a process that uses the shared member of its host) has a further case. If that member
-    crashes during a put, or the owner that coordinates the put stops, the worker tries to find out
-    whether the put was applied, and raises this error if it cannot. That happens if an owner stays
-    down, or if another process wrote the key meanwhile. For a put without a context, "meanwhile"
-    includes the ten seconds before it if the host's member is not an owner of the key, because
-    another host's clock then dates the put. If the worker does repeat a put, a delayed first
-    attempt can still appear as a sibling of the second."""
+    A worker (a process that uses the shared member of its host) can also get this error if that
+    member crashes during a put, or if the owner that coordinates the put stops. The worker then
+    tries to find out whether the put was applied, and raises this error if it cannot tell. It
+    cannot tell if an owner stays down, or if another process wrote the key meanwhile. If the put
+    has no context and the host's member is not an owner of the key, another host's clock dates the
+    put. A write in the ten seconds before the put then also counts as "meanwhile". If the worker
+    does repeat a put, a delayed first attempt can still appear as a sibling (a concurrent value) of
+    the second attempt."""
 
     summary = "the write may or may not take effect"
 
@@ -229,22 +233,23 @@ class LockLost(DynamoKVError):
 
 
 class IndexNotReady(DynamoKVError):
-    """A query needs an index that is still being built when the query times out, has been dropped,
-    or was never created. Such an index would give only a part of the matches.
+    """A query needs an index that would give only a part of the matches. The index was never
+    created, has been dropped, or is still being built when the query times out.
 
-    A write raises it if a unique index is declared but not created, or waits to be built again
-    after a restore or a loss of data. Nothing was written. ``create_index`` raises it if some items
-    cannot be indexed, and both ``create_index`` and ``drop_index`` raise it if their timeout
+    A write raises this error if a unique index is declared but not created, or waits to be built
+    again after a restore or a loss of data. Nothing was written. ``create_index`` raises it if some
+    items cannot be indexed, and both ``create_index`` and ``drop_index`` raise it if their timeout
     passes."""
 
 
 class FeedGap(DynamoKVError):
-    """A follower cannot deliver all changes, because its feed is lost, was dropped, or was made
-    again. What was built from the feed has to be emptied, and built again. The text says how.
+    """A follower cannot deliver all changes, because its feed has lost changes, was dropped, or was
+    created anew. Whatever the application has built from the feed has to be emptied, and built
+    again. The message says how.
 
     Attributes:
-        feed_id: the id of the feed that has the name now, if that feed can be followed; otherwise
-            None.
+        feed_id: the id of the feed that now exists under the same name, if that feed can be
+            followed; otherwise None.
     """
 
     feed_id: int | None = None
@@ -252,7 +257,7 @@ class FeedGap(DynamoKVError):
 
 class UnfinishedIndex(IndexNotReady, UsageError):
     """An ``IndexNotReady`` that waiting does not cure: the index was never created, has to be built
-    again, or cannot take some items. Correct any such items, and call ``create_index``."""
+    again, or cannot index some items. Correct any such items, and call ``create_index``."""
 
 
 class UniqueViolation(DynamoKVError):
@@ -261,9 +266,9 @@ class UniqueViolation(DynamoKVError):
     Attributes:
         index: the name of the index.
         key, bucket: the other item.
-        partition_key: what to pass to ``ordered`` for it; None for a plain key.
-        duplicates: if ``create_index`` has raised it, up to 100 items that the index leaves out, as
-            in ``IndexReport``.
+        partition_key: the partition key, if the key is an ordered item; otherwise None.
+        duplicates: if ``create_index`` has raised the error, up to 100 items that the index leaves
+            out, as in ``IndexReport``.
     """
 
     duplicates: Sequence[tuple[str | bytes | None, str | bytes]] = ()
@@ -299,7 +304,7 @@ class SiblingsError(DynamoKVError):
         context: the token that makes ``put`` replace these values.
         key: the key, as ``keys()`` lists it.
         bucket: its bucket's name.
-        partition_key: what to pass to ``ordered`` for it; None for a plain key.
+        partition_key: the partition key, if the key is an ordered item; otherwise None.
     """
 
     def __init__(
@@ -329,8 +334,8 @@ class BatchError(DynamoKVError):
 
     The error is also an instance of the most specific dynamokv class that the errors of all failed
     keys share, and has the attributes of the first key's error. So ``except Unavailable`` catches a
-    batch in which nothing else went wrong. What such a class says about the outcome holds for the
-    failed keys.
+    batch whose failed keys all failed with ``Unavailable``. What such a class says about the
+    outcome holds for the failed keys.
 
     Attributes:
         result: the ``BatchResult``. Its ``errors`` has the exception of each failed key.
@@ -370,8 +375,9 @@ class CorruptionError(StorageError):
 
 
 class DiskFull(StorageError):
-    """A storage engine or a backup directory is out of space. Calls such as ``put`` raise another
-    error instead, with ``no_room`` set, until there is free space. Reads still work."""
+    """A storage engine or a backup directory is out of space. Calls such as ``put`` do not raise
+    this class. Until there is free space, they raise another error that has ``no_room`` set. Reads
+    still work."""
 
     no_room = True
     at_bound = False
@@ -381,8 +387,9 @@ class DiskFull(StorageError):
 class DataDirLocked(StorageError):
     """The member cannot start because another process is using its data directory.
 
-    If the directory of a running member is deleted or moved, a second member at that path is
-    refused only on Linux, with the built-in engine, and in the same mount namespace."""
+    If the directory of a running member is deleted or moved, a second member may be able to start
+    at that path. This is prevented only on Linux, with the built-in storage engine, and if both
+    processes are in the same mount namespace."""
 
 
 class JoinError(DynamoKVError):
@@ -436,7 +443,8 @@ class BackupDamaged(BackupError):
 
 class NoSnapshot(BackupError):
     """A backup or an export could not read the atomic keys at one instant. The message says why.
-    A backup is kept nevertheless, and marked. ``accept_no_snapshot=True`` accepts such a copy."""
+    A backup is kept nevertheless, and is marked as having no snapshot. Pass
+    ``accept_no_snapshot=True`` to accept such a backup or export without an error."""
 
 
 class ChangeError(DynamoKVError):
@@ -446,7 +454,7 @@ class ChangeError(DynamoKVError):
 
 class ChangeRefused(ChangeError):
     """The ring refused a membership change, such as ``leave`` or ``remove``. Nothing was changed,
-    unless the message says so. It gives the reason."""
+    unless the message says so. The message gives the reason."""
 
 
 class ChangeTimeout(ChangeError, TimeoutError):
