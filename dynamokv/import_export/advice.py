@@ -2,7 +2,8 @@
 
 Rules:
     - An option is quoted for a shell, and never shortened.
-    - A value that begins with a dash follows ``=``. As a word of its own, it would be an option.
+    - A value that begins with a dash is joined to its option by ``=``, as in ``--table=-a``. As a
+      separate word, the value would be read as another option.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ ACCEPT_MISSING: Final = "--accept-missing (in Python, accept_missing=True)"
 
 
 class NeedsOption(ValueError):
-    """An entry that may be valid with another option, which the message names. Unlike other
-    messages about entries, this one is never shortened."""
+    """Raised for an entry of a file that the import may accept if it is given another option. The
+    message names that option. Unlike other messages about entries, this one is never shortened."""
 
 
 def shell_word(text: str) -> str:

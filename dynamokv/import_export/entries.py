@@ -13,20 +13,23 @@ An ordered item has ``partition_key`` and ``sort_key`` in place of ``key``. A co
 ``"counter": true``, and its count as the value. An entry with ``"indexes": true`` has no key, and
 the ``definitions`` of its bucket's stored indexes as the value.
 
-A *row* is what the ring has: a storage name and a record. A ``Scope`` holds the settings of a
-handle that turn one form into the other: its bucket, its serializer and its clock.
+A *row* is a key as the ring stores it: a *storage name* (the bucket and the key, as bytes) and a
+*record* (the encoded versions of its value). A ``Scope`` holds the settings of a handle that turn
+one form into the other: its bucket, its serializer and its clock.
 
 Rules:
     - A key has an entry for each of its *siblings*, the versions that concurrent writes have left
-      (``siblings.py``). Those of a set or a counter are merged.
-    - ``"deleted": true`` marks a delete. It is exported only as the newest sibling, where it hides
-      the others from the resolver ``latest``. An older one changes no read.
+      (``siblings.py``). The siblings of a set or a counter are merged.
+    - ``"deleted": true`` marks a delete. A delete is exported only if it is the newest sibling,
+      because it then hides the other siblings from the resolver ``latest``. An older delete affects
+      no read.
     - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
     - A ``ttl`` that looks like a date is refused. As a duration, it would keep a key for decades.
-    - An import that is given a bucket writes to no other. It refuses an entry that names one.
-    - An import must accept every entry that an export has written, but it limits their size. So a
-      value that the default serializer could not store is exported as ``$stored``. A set that
-      exceeds the size limit of a value is exported as several siblings.
+    - An import that is given a bucket writes only to that bucket. It refuses an entry that names
+      another bucket.
+    - An import must accept every entry that an export has written, but an import also limits the
+      size of an entry. So a value that the default serializer could not store is exported as
+      ``$stored``. A set that exceeds the size limit of a value is exported as several siblings.
 """
 
 from __future__ import annotations
@@ -63,7 +66,7 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import VALUE
 
 FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
-"""What an entry may have in any format."""
+"""The fields that an entry may have in any file format."""
 
 ITEM_FIELDS: Final = ("partition_key", "sort_key")
 """What an ordered item has in place of ``key``."""
@@ -83,8 +86,8 @@ UNIX_SECONDS_MIN: Final = 10**9
 """The year 2001 as a Unix time, and 31 years as a duration."""
 
 DATE_YEARS_AHEAD: Final = 20
-"""A ``ttl`` is not taken for a Unix time if that would lie more than this many years ahead. A value
-such as 9999999999 means "for ever", whether it is a date or a duration."""
+"""A ``ttl`` is not mistaken for a Unix time if, read as a date, it lies more than this many years
+ahead. A value such as 9999999999 means "for ever", whether it is a date or a duration."""
 
 _YEAR_SECONDS: Final = 365 * 86_400
 
@@ -95,7 +98,7 @@ stored value has bytes: with its type tags, ``{b"": 0}`` has five items for thre
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
-"""The end of the year 9999. A later expiry has no ``datetime``, and is exported as this one."""
+"""The end of the year 9999. A later expiry has no ``datetime``, and is exported as this time."""
 
 
 class Foreign(NamedTuple):
@@ -112,8 +115,9 @@ class Decoded(NamedTuple):
 
 
 class ImportedRow(NamedTuple):
-    """A storage name and its record. ``is_stated`` is false for an ordinary key or item that is
-    ordinary only because neither its entry nor an option names a kind."""
+    """A storage name and its record. ``is_stated`` tells whether the entry or an option has said
+    which kind of key this is, such as atomic or a set. If it is false, the key is ordinary by
+    default."""
 
     name: bytes
     record: bytes
@@ -192,7 +196,8 @@ def _fields_of(
 
 
 def _plain_set(scope: Scope, items: list[bytes], types: frozenset[type]) -> Any:
-    """The plain form of a set. If an item has none, each is exported as its stored bytes."""
+    """The plain form of a set. If any item has no plain form, all items are exported as their
+    stored bytes."""
     try:
         values = [*dict.fromkeys(decode_value(data, scope.serializer) for data in items)]
         _importable(scope, values)
@@ -238,7 +243,8 @@ def expiry_field(expires_ms: int) -> dict[str, Any]:
 
 
 def _decoded(scope: Scope, data: bytes, atomic: bool) -> Any:
-    # This raises for the head of a large entry, so the caller exports its stored bytes.
+    # A cached value over 1 MiB is stored in parts, and its key holds only a *head* that points to
+    # them. Decoding a head raises, so the caller exports its stored bytes.
     return atomic_calls.decode(scope, data) if atomic else decode_value(data, scope.serializer)
 
 
@@ -246,8 +252,8 @@ def _decoded(scope: Scope, data: bytes, atomic: bool) -> Any:
 
 
 def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, bytes]:
-    """The storage name and the record of an entry. ``defaults`` may have its ``bucket`` and
-    ``atomic``.
+    """The storage name and the record of an entry. ``defaults`` may give ``bucket`` and ``atomic``
+    for entries that lack these fields.
 
     Raises:
         ValueError, TypeError, ArithmeticError, RecursionError: the entry is faulty.
@@ -258,7 +264,7 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
     _check_fields(found)
     is_set, is_counter, evict = "set" in flags, "counter" in flags, "evict" in flags
     is_ordinary = not (is_set or is_counter or "partition_key" in found)
-    # Nothing but an ordinary key can be made atomic by the default.
+    # The option ``atomic`` applies only to ordinary keys, not to sets, counters or items.
     is_made_atomic = "atomic" not in found and is_ordinary and defaults.get("atomic", False)
     bucket = _bucket_of(found, defaults)
     atomic = is_made_atomic or "atomic" in flags
@@ -311,7 +317,8 @@ def _bucket_of(found: dict[str, Any], defaults: dict[str, Any]) -> Any:
     given = defaults.get("bucket", "")
     if (named := value_of(found.get("bucket"))) is None:
         return given
-    # The parts of a bucket's large entries are exported with it, and lie in a bucket of their own.
+    # Cached values over 1 MiB are stored in parts, in the reserved ``PARTS_BUCKET``. An export of
+    # any bucket may include such parts, so entries of that reserved bucket are allowed.
     if given and named != PARTS_BUCKET and _as_bytes(named) != _as_bytes(given):
         raise NeedsOption(
             f"the entry names the bucket {named!r:.100}, so --bucket does not apply to it: omit "
@@ -380,7 +387,7 @@ def _check_fields(found: dict[Any, Any]) -> None:
 
 
 def may_be_atomic(found: Any) -> bool:
-    """Whether an entry is atomic, or would be made so by the default."""
+    """Whether an entry is atomic, or would be made atomic by the option ``atomic``."""
     if type(found) is not dict:
         return True  # it is refused for another reason
     is_other = "partition_key" in found or any(map(found.get, ("set", "counter", "indexes")))
@@ -388,19 +395,21 @@ def may_be_atomic(found: Any) -> bool:
 
 
 def may_be_ordinary(found: Any) -> bool:
-    """Whether an entry is an ordinary key or item, unless the default makes it atomic."""
+    """Whether an entry is an ordinary key or item, unless the option ``atomic`` is given."""
     if type(found) is not dict:
         return True  # it is refused for another reason
     return not any(map(found.get, ("atomic", "set", "counter", "indexes")))
 
 
 def states_kind(found: dict[str, Any]) -> bool:
-    """Whether an entry says which kind of key it is. Only an ordinary key has siblings."""
+    """Whether an entry says which kind of key it is. The field ``sibling`` says so too, because
+    only an ordinary key has siblings."""
     return "atomic" in found or "sibling" in found or not may_be_ordinary(found)
 
 
 def _check_parts(value: Any) -> None:
-    """Refuse a value of too many parts before it is converted, which would copy it."""
+    """Refuse a value whose lists and dicts have too many items. This is checked before the
+    conversion, which would copy the whole value."""
     level = [value]
     parts = 0
     while level := [it for it in level if type(it) in (list, dict)]:

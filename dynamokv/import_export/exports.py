@@ -1,19 +1,20 @@
 """Exports: the entries of a ring as JSON Lines, or as a CBOR sequence (RFC 8742).
 
 The keys are read page by page, and written as they come. Atomic keys are read from a snapshot, so
-that they show one instant. Two kinds of key need more: a *catalog* holds the definitions of a
-bucket's indexes, and a *large entry* is a cached value over 1 MiB, which is stored as a small head
-under its own key, and as parts and a label in a reserved bucket.
+that they show one instant. Two kinds of key need special handling. A *catalog* holds the
+definitions of a bucket's indexes. A *large entry* is a cached value over 1 MiB. Its own key holds
+only a small *head*, while its *parts* and a *label* are separate keys in a reserved bucket.
 
 Rules:
     - Only an export that has succeeded marks its last entry (``positions.py``). So an import
       notices an export that was killed, and a copy that was cut off.
     - An export that fails also ends with an incomplete entry, which any other parser refuses too.
-    - An export of selected keys lists only those, so that it costs less than a full export. The
-      parts of their large entries lie in another bucket, so they are read by name.
+    - An export of selected keys lists only those keys, so that it costs less than a full export.
+      The parts of their large entries lie in another bucket, so they are read by name.
     - The definitions of indexes come first, so that an import knows them before their items.
     - What is written cannot be taken back, because the file may be a pipe. So if the snapshot is
-      lost after the first entry, the export fails, unless the caller accepts that.
+      lost after the first entry, the export fails, unless the caller has passed
+      ``accept_no_snapshot``.
 """
 
 from __future__ import annotations
@@ -79,25 +80,25 @@ def export_to(
     that no reader takes it for a whole export. An import also notices a file that is cut off later.
 
     Atomic keys are read from a snapshot, so they show one instant. The export logs a warning if it
-    may miss sloppy writes that still wait in hints.
+    may miss writes that are still stored as hints, for owners that were down.
 
     The command ``export`` writes to ``.NAME.*.part``, and renames that file when it is complete. If
-    it is killed, the part may stay. A new file gets mode 600, and a file that is replaced keeps its
-    permissions.
+    the command is killed, the ``.part`` file may stay. A new file gets mode 600, and a file that is
+    replaced keeps its permissions.
 
     Args:
         store: a member or client of the ring.
         file: a file opened for writing in binary mode, such as one of ``gzip.open``.
         format: ``"jsonl"`` or ``"cbor"``.
-        bucket: export only the bucket of this name, or those of several names, including atomic
-            buckets, sets, ordered items, counters and the definitions of stored indexes. ``""``
-            stands for the keys without a bucket. None exports all keys.
+        bucket: export only the bucket of this name, or the buckets of a list of names. This
+            includes atomic keys, sets, ordered items, counters and the definitions of stored
+            indexes. ``""`` stands for the keys without a bucket. None exports all keys.
         key: export only this key of the buckets, or these keys.
         prefix: export only the keys that begin with this, or with one of these.
         partition_key: export only the ordered items under this partition key, or under these.
             ``key`` and ``prefix`` then mean their sort keys.
-        share: the fraction of time spent sending requests, above 0 and at most 1, while the ring's
-            other requests are slowed down. The export pauses for the rest.
+        share: while the export slows down the ring's other requests, it sends requests for only
+            this fraction of the time, and pauses for the rest. Above 0 and at most 1.
         accept_no_snapshot: go on if the snapshot is lost, as at the restart of a member. The file
             may then hold half a transaction.
         progress: called with a ``Progress`` after each page of keys.
@@ -129,8 +130,8 @@ def export_to(
 class EntryWriter:
     """Writes rows to a file, as entries. Raises ``UsageError`` for an invalid file or format.
 
-    It holds each entry back until it knows whether that is the last one. If its ``with`` block
-    fails, it ends the file with an incomplete entry.
+    It holds each entry back until it knows whether that entry is the last, which gets a mark. If
+    its ``with`` block fails, it ends the file with an incomplete entry.
     """
 
     def __init__(self, file: BinaryIO, format: str) -> None:
@@ -172,13 +173,13 @@ class EntryWriter:
 
 
 class _Export:
-    """The attempts of one export. Each continues after the last key that was written.
+    """The attempts of one export. Each attempt continues after the last key that was written.
 
     Attributes:
         catalogs: the storage names of the chosen buckets' catalogs; none if all are exported.
-        written: the number of keys, without catalogs.
+        written: the number of keys written, not counting catalogs.
         matches: for each selected bucket, key or prefix (a ``Word``) that has matched so far, one
-            matching storage name. The export fails at its end if a word has none.
+            matching storage name. The export fails at its end if a ``Word`` has matched nothing.
     """
 
     def __init__(
@@ -216,8 +217,8 @@ class _Export:
             for number in range(self._prefix_number, len(self._prefixes)):
                 self._write_prefix(rows, number)
         except SnapshotLost as lost:
-            # A new snapshot would be of another instant than what the file has. ``is_final`` tells
-            # ``read_at_one_instant`` to take no further one.
+            # Once the file has entries, a new snapshot would show a different instant than they do.
+            # ``is_final`` tells ``read_at_one_instant`` not to take another snapshot.
             lost.is_final |= self._has_begun
             raise
 
@@ -230,8 +231,9 @@ class _Export:
         return [(key[ROW_PREFIX_BYTES:], record) for key, record in found]
 
     def _write_prefix(self, rows: RingRows, number: int) -> None:
-        """Write the keys with the prefix of this number that no earlier attempt has written.
-        ``rows`` lists the prefix of its ``scope``, and skips the partitions ``without``."""
+        """Write the keys under ``self._prefixes[number]`` that no earlier attempt has written.
+        ``rows.pages`` lists the keys under ``rows.scope.prefix``, and skips the partitions in
+        ``without``."""
         rows.scope = rows.scope._replace(prefix=self._prefixes[number])
         after = self._last_key if number == self._prefix_number else b""
         finished_partitions = range(partition_of(after) if after else 0)
@@ -251,7 +253,7 @@ class _Export:
             rows.keep_alive()
 
     def _is_selected(self, row_key: bytes) -> bool:
-        """Whether the selection has a listed key. Notes the words that it matches."""
+        """Whether a listed key is selected. Notes in ``matches`` which selectors it matches."""
         if not self._words:
             return True
         if (name := row_key[ROW_PREFIX_BYTES:]) not in self._selection:
@@ -263,8 +265,8 @@ class _Export:
     def _with_parts(
         self, rows: RingRows, name: bytes, record: bytes
     ) -> Iterator[tuple[bytes, bytes]]:
-        """This name and record. Before the head of a large entry come its parts and its label,
-        unless these are listed anyway."""
+        """Yield this name and record. If the record is the head of a large entry, first yield the
+        entry's parts and label, unless the export lists their bucket anyway."""
         may_need_parts = is_atomic_name(name) and not self._lists_parts
         if may_need_parts and (head := head_in(records.decode(record).versions[0].value)):
             prefix, key = split_prefix(name)

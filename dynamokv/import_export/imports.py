@@ -1,10 +1,11 @@
 """Imports: the entries of a file, written to a ring as they are read.
 
 Rules:
-    - A faulty entry is named by its position. The entries before it were written, and the import
-      can be repeated.
+    - The error for a faulty entry gives its position in the file. The entries before it were
+      written, and the import can be repeated.
     - Before the first write, the file is read ahead, to recognise DynamoDB's formats and to find
-      its tables. What is read ahead of a pipe is kept in a temporary file.
+      its tables. A pipe cannot be read twice, so the bytes that are read ahead from it are kept in
+      a temporary file.
     - ``expires_column``, ``atomic`` and ``ordinary`` are refused if they apply to no entry. So the
       file is also read ahead up to the first entry to which they apply.
     - JSON Lines has one entry on each line, and nothing else. JSON in any other layout, such as one
@@ -87,7 +88,8 @@ _BEGINNINGS: Final = (
 file, and the formats that read it. The first match counts."""
 
 MESSAGE_CHARACTERS_MAX: Final = 400
-"""The reason for a refusal is cut after this many, because it may quote megabytes of the entry."""
+"""The reason for a refusal is cut after this many characters, because it may quote megabytes of the
+entry."""
 
 _CSV_HEADER: Final = re.compile(r'"|[\w .()-]+,')
 _CONSOLE_HEADER: Final = re.compile(r'"[^"\r\n]+"[,\r\n]')
@@ -141,19 +143,19 @@ def import_from(
             ``"map"`` (only such an object), ``"csv"``, ``"cbor"``, ``"dynamodb"`` (typed
             items, also recognised in JSON and CSV) or ``"cassandra"`` (the CSV of ``COPY TO``).
         bucket: the bucket to import into. An entry that names another one is refused.
-        atomic: make a table's rows atomic, and the ordinary keys that have no field ``atomic``.
-        ordinary: write ordinary keys even into a bucket with an index, a feed or only other kinds.
+        atomic: store table rows, and ordinary keys without the field ``atomic``, as atomic keys.
+        ordinary: write ordinary keys even if the bucket has an index, a feed or other key kinds.
         key_column: the column or columns of a table's partition key. Each row is then stored as a
             dict, and a repeated key is refused.
-        sort_column: those of its sort key. The rows become the items of an ordered bucket.
+        sort_column: the column or columns of a table's sort key. The rows become ordered items.
         expires_column: the column of expiry times, in Unix seconds or ISO 8601; ``""`` for none.
         columns: names and CQL types for CSV, as in ``"id uuid, tags set<text>"``. Other columns are
             text. For a ``COPY`` without a header, list all in the file's order.
-        delimiter: of CSV, if the first row does not show it.
-        backslashes: how many a ``COPY`` has written for one, 2 or 4. Needed only if it has any.
+        delimiter: the delimiter of a CSV file, if its first row does not show it.
+        backslashes: if the data has backslashes, how many ``COPY`` wrote for each: 2 or 4.
         as_listed: a ``COPY`` has no header, and its columns have the order of ``columns``.
         table: the table to import, if DynamoDB's JSON has several.
-        accept_missing: take an export that is cut off or empty, or DynamoDB's without manifests.
+        accept_missing: accept a cut-off or empty export, or a DynamoDB export without manifests.
         overwrite: replace the keys that already exist in the ring. By default, they are skipped.
         share: the fraction of time spent sending requests, above 0 and at most 1.
         progress: called with a ``Progress`` after every 1,024 keys.
@@ -163,7 +165,7 @@ def import_from(
         UsageError: an argument or an entry is invalid, an export is cut off or empty, or an index
             has failed. The message gives an entry's line; all earlier entries were imported.
         BackupError: the file cannot be read.
-        TooManySiblings: all keys were written, except those that the ring does not take whole.
+        TooManySiblings: the ring did not take all siblings of some keys. The rest was written.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     schema = tables.schema_of(key_column, sort_column, expires_column, columns)
@@ -293,7 +295,8 @@ class _ImportSource:
     """A file or a folder, and how to read it. Raises ``UsageError`` for options that conflict.
 
     Attributes:
-        format: one of ``IMPORT_FORMATS``. It changes if the content shows another.
+        format: one of ``IMPORT_FORMATS``. It changes if the content turns out to have another
+            format.
         head: the first bytes of a file, once they are read.
     """
 
@@ -329,7 +332,7 @@ class _ImportSource:
         self._table = table
         self._items = dynamodb_reader.ItemReader(table)
         self._is_console = False  # the CSV comes from DynamoDB's web console
-        self._is_export = False  # it has the positions of an export, so each kind is as it says
+        self._is_export = False  # dynamokv has exported the file, so each key's kind is known
         self._unread = file  # what the next pass reads: for a pipe, a wrapper that replays it
         self._stack = ExitStack()
         self._rewind: Callable[[], object] = lambda: None
@@ -450,8 +453,9 @@ class _ImportSource:
             raise UsageError("--table applies only to DynamoDB's JSON (--format dynamodb)")
 
     def _adopt_keys(self, declared: tuple[str, ...]) -> None:
-        """Use the key columns that a *model*, a design from AWS's NoSQL Workbench, declares, unless
-        the user has named others. ``survey`` has chosen the table, and returned its columns."""
+        """Use the key columns that the file declares, unless the user has named others. Only a
+        *model*, a design from AWS's NoSQL Workbench, declares key columns. ``declared`` is what
+        ``survey`` has returned for the chosen table."""
         if not declared or declared == (*self._schema.keys, *self._schema.sort_keys):
             return
         options = " ".join(map(option, ("--key-column", "--sort-column"), declared))
@@ -475,7 +479,8 @@ class _ImportSource:
 
 
 def _check_applies(entries: Entries, applies: Callable[[Any], bool], refusal: str) -> None:
-    """Read up to the first entry to which an option applies. Raises ``UsageError`` for none."""
+    """Read up to the first entry to which an option applies. Raises ``UsageError`` if the file has
+    entries, but the option applies to none."""
     count = 0
     for _, entry in entries:
         if applies(entry):
@@ -524,8 +529,10 @@ def _refusal(error: InvalidEntry, imported: int, format: str, head: bytes) -> Us
 
 
 def _other_format(head: bytes, format: str) -> tuple[str, str] | None:
-    """What a file with these first bytes is, and its format, if that is clearly not this one."""
-    # Without its byte order mark and its zero bytes, ASCII in UTF-16 or UTF-32 is ASCII.
+    """If the first bytes clearly show that the file does not have this ``format``, return a
+    description of the file, and the format that reads it."""
+    # Removing the byte order mark and the zero bytes turns UTF-16 or UTF-32 into plain ASCII, so
+    # that the patterns match these encodings too.
     start = head.replace(b"\0", b"").lstrip(b"\xef\xbb\xbf\xfe\xff").lstrip()
     for pattern, what, formats in _BEGINNINGS:
         if re.match(pattern, start):

@@ -13,8 +13,9 @@ Rules:
       kind.
     - An export that lacks the field ``export_position`` looks like any other file, but should not
       be refused. If the exported bucket had several kinds of key, the file has them all. So a file
-      passes if it also has the other kinds that the ring's bucket has. Until the file has shown
-      them, the bucket is *in doubt*, and rows are held back.
+      passes if it also has keys of the other kinds that the ring's bucket has. Until such keys have
+      been read from the file, the bucket is *in doubt*, and the rows are held in memory instead of
+      being written.
 """
 
 from __future__ import annotations
@@ -46,8 +47,8 @@ from dynamokv.records.keys import ROW_PREFIX_BYTES, atomic_name, is_atomic_name,
 
 HELD_ROWS_MAX: Final = 20_000
 HELD_BYTES_MAX: Final = 16 * limits.MiB
-"""How far a file is read ahead for its other kinds. It is bounded because the rows are held in
-memory, and because a refusal should come soon."""
+"""The most rows and bytes that are held back while a bucket is in doubt. They are bounded because
+the rows are held in memory, and because a refusal should come soon."""
 
 SAMPLE_KEYS: Final = 16
 """How many keys of a bucket are read to tell whether it holds sets. Only the value of a key shows
@@ -55,7 +56,7 @@ that it is a set, not its name."""
 
 
 class ImportedKind(Enum):
-    """What a bucket or a file can have, in the words of a refusal."""
+    """The kinds of key in a bucket or a file. Each value is the wording for error messages."""
 
     ORDINARY = "ordinary keys"
     ITEM = "ordered items"
@@ -91,12 +92,13 @@ class KindCheck:
         self._doubts: dict[bytes, set[ImportedKind]] = {}
 
     def check_bucket(self, bucket: bytes) -> None:
-        """For a source of nothing but ordinary keys. Raises ``UsageError``."""
+        """Raise ``UsageError`` if ordinary keys do not fit this bucket. This is for a source that
+        has only ordinary keys, such as Redis."""
         if others := self._other_kinds(bucket, ImportedKind.ORDINARY):
             raise UsageError(f"{_refusal(bucket, others)}; nothing was imported")
 
     def passed(self, rows: Iterator[ImportedRow]) -> Iterator[ImportedRow]:
-        """These rows, up to the first that is refused. Raises ``InvalidEntry`` then."""
+        """Yield these rows. Raises ``InvalidEntry`` in place of the first row that is refused."""
         held: list[ImportedRow] = []
         held_bytes = 0
         try:
@@ -111,7 +113,7 @@ class KindCheck:
                 elif len(held) >= HELD_ROWS_MAX or held_bytes >= HELD_BYTES_MAX:
                     break
         except InvalidEntry:
-            if not self._doubts:  # Otherwise an earlier row is refused.
+            if not self._doubts:  # With doubts, an earlier row is refused below instead.
                 raise
         for bucket, others in self._doubts.items():
             reason = _refusal(bucket, others)
@@ -120,7 +122,8 @@ class KindCheck:
     def _note(self, row: ImportedRow) -> None:
         name, record, is_stated = row
         bucket = split_name(name)[0]
-        if name.startswith(CATALOGS):  # It counts as an atomic key of the bucket that it describes.
+        # A catalog, which defines a bucket's indexes, counts as an atomic key of that bucket.
+        if name.startswith(CATALOGS):
             with suppress(UsageError):  # ``RingIndexes`` reports a malformed catalog
                 bucket = bucket_name(definitions_in(name, record)[0])
         kind = self._kind_of(name, record if is_stated else b"")
@@ -161,7 +164,7 @@ class KindCheck:
         return False
 
     def _sample(self, prefix: bytes, only: KeyKind | None = None) -> set[ImportedKind]:
-        """The kinds of the first keys that have a value, and whose storage names begin so."""
+        """The kinds in a small sample of the live keys whose storage names have this prefix."""
         self._ring.scope = self._ring.scope._replace(prefix=prefix)
         for page in self._ring.pages():
             rows = (it for it in page if only in (None, kind_of(it[0][ROW_PREFIX_BYTES:])))

@@ -1,9 +1,9 @@
 """The field ``export_position``, by which an import notices that an export was cut off.
 
 An export that is cut between two entries is still valid JSON Lines or CBOR. A header and a trailer
-would reveal the cut, but would break each program that reads ``line["value"]``. Marks on only the
-first and the last entry would refuse each result of ``grep`` that happens to keep the first line.
-Numbers on all entries would make ``diff`` useless.
+would reveal the cut, but would break each program that reads ``line["value"]``. If only the first
+and the last entry were marked, an import would refuse any output of ``grep`` that happens to keep
+the first line but not the last. Numbers on all entries would make ``diff`` useless.
 
 So an export numbers its first ten entries, and marks its last one::
 
@@ -39,14 +39,16 @@ def marked(entry: dict[str, Any], number: int, *, is_last: bool) -> dict[str, An
 
 
 def recognised(entries: Entries) -> tuple[bool, Entries]:
-    """Whether the first entry has a position, and so an export has written it; and all entries."""
+    """Return whether the file is an export, and an iterator over all its entries. The file is an
+    export if its first entry has a position."""
     first = [*islice(entries, 1)]
     is_export = any(type(entry) is dict and FIELD in entry for _, entry in first)
-    return is_export, chain(iter(first), entries)  # Unlike the list, its iterator frees the entry.
+    # ``iter`` lets the first entry be freed once it has been used.
+    return is_export, chain(iter(first), entries)
 
 
 def unmarked(entries: Entries, *, accept_missing: bool) -> Entries:
-    """The entries without their positions. They may be of several exports, as after ``cat``.
+    """The entries without their positions. They may come from several exports, as after ``cat``.
 
     Raises:
         IncompleteSource: after the last entry, if an export was cut off.

@@ -25,11 +25,11 @@ from dynamokv.records import record as records
 from dynamokv.records.keys import is_atomic_name
 
 COUNT_MAX: Final = 0xFFFF
-"""The siblings of a key: as many as a record can count."""
+"""The most siblings of one key. A stored record cannot count more."""
 
 BYTES_MAX: Final = limits.FRAME_BYTES_MAX
-"""The most bytes of all siblings of a key, which wait in memory together. An export has no more,
-because a member sends a key's siblings in one frame."""
+"""The most bytes of all siblings of a key, which wait in memory together. An export never exceeds
+this size, because a member sends a key's siblings in one frame."""
 
 
 def rows_of(scope: Scope, entries: Entries, defaults: dict[str, Any]) -> Iterator[ImportedRow]:
@@ -90,8 +90,8 @@ class _SiblingGroup:
         if self._bytes > BYTES_MAX:
             raise ValueError(f"the siblings of the key have over {BYTES_MAX // limits.MiB} MiB")
         # A *dot* identifies the write that has made a version. This one is made up, and only keeps
-        # the siblings apart and in order. Each is later written by a put, which gives it a real
-        # dot.
+        # the siblings apart and in order. Each sibling is later written by a put, which gives it a
+        # real dot.
         self._versions.append(version._replace(dot=Dot(NO_ACTOR, number)))
 
     def record(self) -> bytes:

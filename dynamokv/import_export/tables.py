@@ -5,9 +5,10 @@ With ``--key-column id``, the row ``{"id": 7, "name": "Ada"}`` becomes the key `
 
 Rules:
     - The value is the whole row, with its key columns, as that store has returned it.
-    - Applications compute the same keys, so their form never changes (``docs/formats/export.md``).
-    - A primary key is unique. If two rows get one key, a part of it was not named, and the second
-      row is refused: it would replace the first.
+    - Applications compute the same keys in order to read the rows, so the form of the keys must
+      never change (``docs/formats/export.md``).
+    - A primary key is unique. If two rows get one key, the user has not named all columns of the
+      primary key, and the second row is refused: it would replace the first.
     - An expiry that may be a duration, or in milliseconds, is refused.
     - An expiry column that no row has is refused, because it is probably misspelt. The rows would
       stay for ever, and a second import with the right name would not remove the expired ones.
@@ -54,7 +55,8 @@ from dynamokv.import_export.readers.file_input import (
 from dynamokv.util.classes import NamedTuple
 
 UNIX_SECONDS_MAX: Final = 253_402_300_799
-"""The end of the year 9999. Times in milliseconds have been larger since 1978."""
+"""The end of the year 9999. Any time after 1978 is a larger number if it is given in milliseconds,
+so such a time is recognised and refused."""
 
 COMPARED_COLUMNS_MAX: Final = 1000
 """The most column names that are kept to suggest a correction for a misspelt one. A bound is needed
@@ -79,10 +81,11 @@ class TableSchema(NamedTuple):
 
     Attributes:
         keys, sort_keys: the columns of the partition key and of the sort key. Without ``keys``, the
-            file is no table, but has *entries* as an export does, with the fields key and value.
+            file is not a table. It then has *entries*, as an export does, with the fields key and
+            value.
         expires: the column of the expiry. It is empty if the user has said that there is none, and
             None if the user has said nothing.
-        types: those of ``--columns``, in their order.
+        types: the type of each column that ``--columns`` lists, in that order.
     """
 
     keys: tuple[str, ...]
@@ -183,7 +186,8 @@ def _key_part(row: dict[str, Any], name: str, flag: str) -> Any:
 
 
 def _is_envelope(row: dict[Any, Any]) -> bool:
-    """Whether a row holds DynamoDB's typed items, and not only has a column of their name."""
+    """Whether a row holds DynamoDB's typed items, and does not merely have a column named ``Item``
+    or ``Items``."""
     match row:
         case {"Item": dict(item)} | {"Items": [dict(item), *_]}:
             return any(map(is_typed, item.values()))
@@ -211,7 +215,8 @@ def _partition_key(parts: list[Any]) -> str | bytes:
 
 
 def _joined(parts: list[Any]) -> str | bytes:
-    """One text or bytes as it is. Other values are encoded as a key that sorts like them."""
+    """The key for the values of one or more columns. A single ``str`` or ``bytes`` is used as it
+    is. Other values are encoded so that the keys sort like the values."""
     match parts:
         case [str() | bytes() as part]:
             return part
@@ -231,8 +236,9 @@ def _future_times(row: dict[str, Any], schema: TableSchema, wall_ms: int) -> lis
 
 
 def _refuse_possible_expiry(row: dict[Any, Any], suspects: list[str], wall_ms: int) -> None:
-    """Raise ``NeedsOption`` if a row has a ``ttl``, or a date under another usual name of an
-    expiry or in one of the columns ``suspects``."""
+    """Raise ``NeedsOption`` if a column may be the row's expiry. That is so if a column such as
+    ``ttl`` holds a duration. It is also so if a date is in a column with a usual name for an
+    expiry, or in one of the columns ``suspects``."""
     names = [name for name in row if type(name) is str and _names_expiry(name) and row[name]]
     keep = "--expires-column '' to keep the keys for ever"
     for name in names + suspects:
@@ -298,8 +304,8 @@ def with_expiry(entries: Entries, field: str) -> Entries:
 
 
 def without_dates(entries: Entries, wall_ms: int) -> Entries:
-    """Pass the entries on, but raise ``InvalidEntry`` for a ``ttl`` that may be a Unix time. As a
-    duration, that would keep an expired key for decades."""
+    """Pass the entries on, but raise ``InvalidEntry`` for a ``ttl`` that may be a Unix time. Read
+    as a duration, such a number would keep an expired key for decades."""
     for where, entry in entries:
         if type(entry) is dict and type(ttl := entry.get("ttl")) in (int, float):
             with located(partial(str, where)):

@@ -6,16 +6,18 @@ csv module cannot read this, because it takes ``\n`` for ``n``.
 
 Rules:
     - ``\\n`` is a line end in one file, and a backslash and a letter in another. So a cell with a
-      backslash is refused, unless the user says which it is.
-    - The first row is a header if it has the name of a column that the user has named. It must
-      then have them all, so that a misspelt name does not turn the header into a row. The exception
-      is a row of data in which a cell happens to equal such a name (``_is_data``).
+      backslash is refused, unless the user says with ``--backslashes`` which is meant.
+    - The first row is a header if it has the name of a column that the user has named. The header
+      must then have all the columns that the user has named, so that a misspelt name does not turn
+      the header into a row. The exception is a row of data in which a cell happens to equal such a
+      name (``_is_data``).
     - A first row that may be either a header or data is refused. So is a file without a header
       whose rows fit two orders of the columns: that of ``--columns``, and the default order of
-      ``COPY``. The default is the key columns and then the alphabet, not the order of
-      ``CREATE TABLE``. ``--as-listed`` settles both doubts.
-    - Unless the user names the delimiter, exactly one must make the first row a header, or else
-      give it one cell for each column.
+      ``COPY``. By default, ``COPY`` writes the key columns and then the others in alphabetical
+      order, not in the order of ``CREATE TABLE``. ``--as-listed`` settles both doubts.
+    - Unless the user names the delimiter, each usual delimiter is tried on the first row. Exactly
+      one of them must split that row into a header. If none does, exactly one must split it into
+      one cell for each column.
     - A cell without backslashes may escape its quotes by doubling them, as with ``ESCAPE='"'``.
     - Spaces are data, except around the names of a header.
     - An empty cell is null. In a key, which cannot be null, it is empty text.
@@ -35,7 +37,7 @@ from dynamokv.import_export.readers.file_input import Entries, PeekableFile, Tex
 from dynamokv.import_export.tables import TableSchema, check_header, key_correction
 
 EXCERPT_CHARACTERS: Final = 12
-"""What an error shows of a cell, before and after a backslash."""
+"""How many characters of a cell an error shows, before and after a backslash."""
 
 _ESCAPE: Final = re.compile(r"\\(x[0-9a-f]{2}|.?)", re.DOTALL)
 _ESCAPED: Final = {"\\": "\\", '"': '"', "n": "\n", "r": "\r", "t": "\t"}
@@ -52,7 +54,7 @@ def read_copy(
     as_listed: bool,
 ) -> Entries:
     """The cells of each row that is not blank, by their columns. ``as_listed`` says that the file
-    has no header, and the columns of the schema in their order."""
+    has no header, and that its columns are in the order of ``--columns``."""
     text = Text(content)
     start = 1  # the line at which the present row begins
     names = list(schema.types) if as_listed else []
@@ -115,8 +117,9 @@ def _next_row(text: Text) -> str | None:
 
 @cache
 def _cell_pattern(delimiter: str) -> re.Pattern[str]:
-    """Matches one cell. Its groups are the text of a quoted cell with escapes, that of one with
-    doubled quotes, that of a bare cell, and the delimiter, which is empty after the last cell."""
+    """Matches one cell. Its four groups are the text of a quoted cell with backslash escapes; the
+    text of a quoted cell with doubled quotes; the text of an unquoted cell; and the delimiter,
+    which is empty after the last cell."""
     mark = re.escape(delimiter)
     escaped = r'"((?:[^"\\]++|\\.)*+)"'
     doubled = r'"((?:[^"\\]++|"")*+)"'
@@ -157,13 +160,14 @@ def _is_data(cells: list[str], schema: TableSchema) -> bool:
 
 
 def _refuse_possible_header(cells: list[str], schema: TableSchema) -> None:
-    """Raise unless a first row, which lacks the user's names, is certainly data. It is if a cell
-    cannot be a name. A row of words may be a header with other names, as ``User`` for ``id``."""
+    """Refuse a first row that may be a header, although it lacks the user's column names. A row of
+    words may be a header with other names, such as ``User`` where the user wrote ``id``."""
     could_be_names = all(map(_NAME.fullmatch, cells))
     contain_the_names = all(
         _letters(name) in _letters(cell) for cell, name in zip(cells, schema.types, strict=False)
     )
-    is_text = all(kind.is_text for kind in schema.types.values())  # other types refuse a header
+    # In a column of another type, a header's name would fail to parse anyway.
+    is_text = all(kind.is_text for kind in schema.types.values())
     if is_text and (could_be_names or contain_the_names):
         raise NeedsOption(
             f"the first row may be a header or data: {listed(cells)}. For a header, use its names "
@@ -183,8 +187,9 @@ def _default_order(schema: TableSchema) -> list[str]:
 
 
 def _proves_listed_order(cells: list[str], schema: TableSchema, backslashes: int | None) -> bool:
-    """Whether a row fits only the order of ``--columns``; False if the default order reads it the
-    same. Raises ``NeedsOption`` if the default order gives another valid reading."""
+    """Whether a row fits only the column order of ``--columns``. Returns False if the default order
+    of ``COPY`` gives the same values. Raises ``NeedsOption`` if the default order gives different
+    values that are valid too."""
     order = [*schema.types]
     default = _default_order(schema)
     try:
@@ -277,7 +282,8 @@ def _typed(
 
 
 def _text(cell: str, backslashes: int | None) -> str:
-    """A cell without its escapes. ``backslashes`` is how many the file has for one."""
+    """A cell without its escapes. ``backslashes`` is the number of backslashes that the file has
+    for each backslash in the data."""
     text = _ESCAPE.sub(_unescaped, cell)
     if "\\" not in text or backslashes == 2:
         return text

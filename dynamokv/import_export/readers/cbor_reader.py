@@ -27,7 +27,7 @@ _DECIMAL: Final = 4  # CBOR's tag for a decimal fraction
 
 
 def read_items(content: PeekableFile) -> Entries:
-    """One entry from each item."""
+    """Yield one entry for each top-level CBOR item of the file."""
     metered = _Metered(content)
     number = 1
     file = io.BufferedReader(metered)
@@ -44,7 +44,8 @@ def read_items(content: PeekableFile) -> Entries:
 
 
 class _Metered(io.RawIOBase):
-    """Refuses to read beyond the bound of an entry, whose ``size`` the reader resets."""
+    """Counts the bytes that are read, in ``size``, and raises if an entry gets too large. The
+    reader resets ``size`` after each entry."""
 
     def __init__(self, content: PeekableFile) -> None:
         self.size = 0
@@ -62,7 +63,8 @@ class _Metered(io.RawIOBase):
 
 
 def _cause_of(error: cbor2.CBORError) -> BaseException:
-    """cbor2 wraps what its file and its decoders raise, even a ``KeyboardInterrupt``."""
+    """The exception to raise for an error of cbor2. cbor2 wraps whatever its file and its decoders
+    raise, even a ``KeyboardInterrupt``, so the original exception is unwrapped."""
     cause: BaseException = error
     while isinstance(cause, cbor2.CBORError) and cause.__cause__:
         cause = cause.__cause__

@@ -4,8 +4,9 @@ Rules:
     - Only the user declares the type of a column. It is never guessed from the cells, so ``007`` in
       a text column stays text.
     - Only cqlsh's default spellings are read. ``1,5`` or a time without a zone is ambiguous.
-    - On Linux, cqlsh does not pad the year of a timestamp. So the year 1 is read, but a year of two
-      digits is refused: in other files it stands for one of this century.
+    - On Linux, cqlsh does not pad the year of a timestamp. So a year of one or three digits is
+      accepted. A year of two digits is refused, because in other programs' files, ``26`` means
+      2026.
     - ``time``, ``duration`` and ``inet`` stay text, because no stored type holds them exactly.
 """
 
@@ -62,7 +63,7 @@ class CqlType(NamedTuple):
 
     @property
     def is_text(self) -> bool:
-        """Whether any cell is a value of this type, as it is."""
+        """Whether this type is stored as text, so that every cell is valid without conversion."""
         return self.name in _TEXTS
 
     def __str__(self) -> str:
@@ -90,7 +91,8 @@ class _Tokens:
             raise ValueError("expected {}, found {}".format(*names))
 
     def until(self, closing: str) -> Iterator[int]:
-        """Stop at each part of a list with commas, and yield its index."""
+        """Yield the index of each part of a comma-separated list that ends with ``closing``. The
+        caller consumes the part's tokens before it asks for the next index."""
         index = 0
         while self.next != closing:
             if index:
@@ -209,7 +211,7 @@ def _literal(kind: CqlType, tokens: _Tokens) -> Any:
 
 
 def _frozen(value: Any) -> Any:
-    """A value as a member of a set, or as a key of a map."""
+    """A hashable form of a value, for use as a member of a set or as a key of a map."""
     if type(value) in (list, tuple, dict):
         return tuple(map(_frozen, value.items() if type(value) is dict else value))
     return frozenset(value) if type(value) is set else value

@@ -2,18 +2,21 @@
 
 It reads two kinds of file. By default, each row is an *entry*: one key, whose *fields* are columns
 such as ``key``, ``value``, ``bucket`` and ``ttl``. If the user names key columns (``schema.keys``),
-each row is one of another store's table, and is yielded whole as a dict.
+the file is a table from another database. Each row is then a record of that table, and is yielded
+whole as a dict.
 
 Rules:
-    - The first row names the columns, in any letter case. The delimiter is the one with which it
-      has a column ``key``.
+    - The first row names the columns, in any letter case. The delimiter is found by trying which
+      one gives that row a column ``key``.
     - Cells stay text, so that ``007`` keeps its zeros.
-    - Without a column ``value``, the value is a dict of the columns that are no fields of an entry.
-    - ``partition_key`` and ``sort_key`` are fields only in place of ``key``, and ``counter`` only
-      beside ``value``. In other files, columns of these names are data.
+    - Without a column ``value``, the value is a dict of the columns that are not fields of an
+      entry.
+    - ``partition_key`` and ``sort_key`` are fields only if there is no column ``key``. ``counter``
+      is a field only if there is a column ``value``. In other files, columns of these names are
+      data.
     - A row with more or fewer cells than the first is refused: its cells may be in wrong columns.
-    - Spaces are data, as in RFC 4180. Those around an unquoted cell are only dropped if the first
-      row has one at each delimiter, or if the column holds no text.
+    - Spaces are data, as in RFC 4180. The spaces around an unquoted cell are dropped only if the
+      first row has a space at each delimiter, or if the column's type is not text.
     - What a spreadsheet may have spoilt is refused: a key such as ``1.2E+15``, which was rounded; a
       ``ttl`` such as ``1.500``, whose point may separate thousands; and a row of totals.
     - A cell with a backslash before each quote is refused, because that is Cassandra's dialect.
@@ -48,12 +51,12 @@ from dynamokv.util.logs import get_logger
 DELIMITERS: Final = ",;\t|"
 
 LINES_MAX: Final = 1 << 20
-"""The most lines of one entry, including the blank rows before it. No value has more lines, and no
-spreadsheet has more rows."""
+"""The most lines of one entry, including the blank rows before it. A value of 1 MiB cannot have
+more lines than this, and a spreadsheet cannot have more rows."""
 
 HEADER_CHARACTERS: Final = 1 << 14
-"""How far a first row of several lines is searched for the column ``key``, and a file for signs
-of DynamoDB's console."""
+"""How many characters at the start of a file are searched for the column ``key``, and for signs
+that DynamoDB's console wrote the file."""
 
 _EXCEL_HINT: Final = re.compile(r'"?sep=."?\s*')
 _BLANK_ROWS: Final = re.compile(rf"[\s{DELIMITERS}]*[\r\n]")
@@ -126,7 +129,8 @@ def read_rows(
 
 
 def _rows(text: Text, delimiter: str) -> Iterator[list[_Cell]]:
-    """The rows. The csv module does not tell which cells had quotes, so their lines are kept."""
+    """The rows. The csv module does not tell which cells had quotes, so the raw lines of each row
+    are kept, and scanned again for quotes and spaces."""
     lines: list[str] = []
     reader = csv.reader(
         _lines(text, lines), delimiter=delimiter, skipinitialspace=True, strict=True
@@ -195,8 +199,9 @@ def _delimiter(text: Text, keys: tuple[str, ...], choices: str) -> str:
 
 
 def _type_tags(header: list[str], keys: tuple[str, ...]) -> dict[str, str]:
-    """The types by column, if the header has one after each name, and the user has named the key
-    column without its type. DynamoDB's older console writes such a header: ``id (S),age (N)``."""
+    """The type of each column, from a header such as ``id (S),age (N)``, which DynamoDB's older
+    console writes. The result is empty unless every name has a type, and the user has named the key
+    column without its type."""
     matches = filter(None, map(TYPED_COLUMN.fullmatch, header))
     tags = {found[1]: found[2] for found in matches}  # the column's name, and its type
     return tags if len(tags) == len(header) and keys and keys[0] in tags else {}
@@ -263,7 +268,7 @@ class _Columns:
         self._is_quoted = all(cell.is_quoted for cell in header)
 
     def finish(self) -> None:
-        """Warn of what only all rows together show."""
+        """After the last row, warn of text columns whose cells all look like another type."""
         if self._schema.keys:
             self._values.warn_of_untyped_columns(self._is_quoted)
 
@@ -296,7 +301,8 @@ class _Columns:
         return entry | {"value": Decoded(cells.get("value", others))}
 
     def _text(self, name: str, cell: _Cell, line: int) -> str:
-        """The text of a cell in the column of this name, by the rule for spaces."""
+        """The text of a cell in the column of this name, with or without its surrounding spaces, as
+        the module's rules say."""
         field = name if name in self._fields else None
         if field in self._keys:
             if cell.text or field not in self._schema.sort_keys:
@@ -359,7 +365,8 @@ def refuse_rounded(key: str) -> None:
 
 
 def _field(name: str, cell: str) -> Any:
-    """A cell as the type of its field. If it is no flag, it stays text, which the field refuses."""
+    """A cell as the type of its field. In a flag such as ``atomic``, a cell other than true or
+    false stays text, and is refused later."""
     if name in _FLAG_FIELDS:
         return _FLAGS.get(cell.lower(), cell)
     return _seconds(cell) if name == "ttl" else cell

@@ -1,14 +1,15 @@
 """Tells DynamoDB's JSON from other JSON, by the first characters of a file.
 
-Both come in files named ``.json``, and one object can be read either way. ``{"id": {"S": "a"}}`` is
-an item with a typed attribute, but also a map from the key ``id`` to a dict. These rules decide, in
-this order:
+Both kinds come in files named ``.json``, and one object can be read either way.
+``{"id": {"S": "a"}}`` is an item with a typed attribute, but also a map from the key ``id`` to a
+dict. These rules decide, in this order:
 
 1. If the first object has a key column that the user has named, that column's value decides:
    ``{"id": {"S": "a"}}`` is an item, and ``{"id": "a"}`` a plain row.
 2. Without key columns, an object with ``key`` or ``value`` is an entry of dynamokv's own format. An
    object with many plain members is a map of keys to values.
-3. Otherwise the first item in an envelope (``dynamodb_envelopes.py``) decides. An item without an
+3. Otherwise the first item in an *envelope* decides: the JSON that a tool puts around its items,
+such as ``{"Items": [...]}`` (see ``dynamodb_envelopes.py``). An item without an
    envelope counts only if the user has named key columns.
 """
 
@@ -64,9 +65,10 @@ def has_typed_items(start: str, key_columns: tuple[str, ...]) -> bool:
 
 
 def _begins_with_item(start: str, *, has_key_columns: bool, may_be_map: bool) -> bool:
-    """Whether the first object has a typed item in an envelope, or is one (rule 3 above).
+    """Whether the first object has a typed item in an envelope, or is itself one (rule 3).
 
-    ``may_be_map``: the object can also be read as a map of keys to dicts, which then wins.
+    ``may_be_map``: the object can also be read as a map of keys to dicts. That reading is
+    preferred.
     """
     envelopes = Envelopes()
     first = None
@@ -83,6 +85,7 @@ def _begins_with_item(start: str, *, has_key_columns: bool, may_be_map: bool) ->
 
 
 def _resembles_item(found: Any) -> bool:
-    """An item with a malformed attribute counts too, so that it is refused for that attribute."""
+    """Whether this looks like a typed item. An item with a malformed attribute counts too, so that
+    the import's error names that attribute."""
     attributes = [*found.values()] if type(found) is dict else []
     return any(map(is_typed, attributes)) and all(type(value) is dict for value in attributes)

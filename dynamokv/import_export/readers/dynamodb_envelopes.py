@@ -17,7 +17,7 @@ each value of an object or an array in turn, and ``next_value`` decodes the valu
 
 Rules:
     - A list holds items if its first element is a typed item or a write request. All its elements
-      then count, so that a malformed one is refused, and not skipped.
+      are then treated as items, so that a malformed element is refused, and not skipped.
     - The name of a list is the name of its table, as in ``"users": [...]``. But a list with a
       general name, such as ``Items``, belongs to the table of the object around it, if there is
       one.
@@ -45,7 +45,7 @@ from dynamokv.import_export.readers.model_indexes import (
 from dynamokv.util.classes import NamedTuple
 
 UNNAMED: Final = "Items"
-"""The table of the items for which the file names none."""
+"""The table name that items get if the file names no table for them."""
 
 FULL_EXPORT: Final = "make a full export in the format DYNAMODB_JSON"
 
@@ -98,9 +98,9 @@ class Envelopes:
 
     Attributes:
         keys: by table, the partition key and any sort key that a model declares.
-        indexes: by table and by the name of an index, the same two attributes of that index.
-        cursors: by table, the member with which its latest page names a next one. A cursor
-            around several tables has the empty name.
+        indexes: by table and by index name, the partition key and any sort key of the index.
+        cursors: by table, the JSON member, such as ``NextToken``, by which its latest page says
+            that another page follows. A cursor that covers several tables is filed under ``""``.
         late_names: the table names that follow their items, by the number of their object.
             Each pass numbers the objects of the file in the same order.
     """
@@ -178,7 +178,8 @@ class Envelopes:
         elif not depth:  # a single item
             _check_single_item(decoded, last_searched)
             yield _unwrapped(UNNAMED, where, decoded)
-        elif "TableName" in decoded and type(decoded.get("Item")) is dict:  # a request to put one
+        # A request to put one item.
+        elif "TableName" in decoded and type(decoded.get("Item")) is dict:
             self._lists_seen += 1
             yield _unwrapped(table, where, decoded)
 
@@ -192,7 +193,8 @@ class Envelopes:
 
 
 def _elements(text: Text) -> Iterable[int]:
-    """Stop at each element of the array that begins here. Any other value is its only element."""
+    """Move ``text`` to each element of the array at its position, and yield there. A value that is
+    not an array is treated as an array of one element."""
     return parts(text, "]") if text.skip_space() == "[" else [1]
 
 
@@ -220,8 +222,8 @@ def _may_hold_lists(text: Text, name: str) -> bool:
 
 
 def _check_single_item(found: dict[str, Any], searched: str | None) -> None:
-    """Refuse an outermost object without lists that is no item. ``searched`` is a member of it
-    that holds plain JSON, and so cannot be an attribute."""
+    """Refuse an outermost object that has no list of items, and is not an item itself. ``searched``
+    names a member that holds plain JSON, if any. An item cannot have such a member."""
     match found:
         case {"Metadata": {"WriteTimestampMicros": _}}:
             raise ValueError(f"the file is part of an incremental export: {FULL_EXPORT}")
@@ -236,7 +238,8 @@ def _check_single_item(found: dict[str, Any], searched: str | None) -> None:
 
 
 def _wrapper_of(found: Any) -> str | None:
-    """The member that holds the item or the request. An attribute may have the same name."""
+    """The name of the member that wraps an item or a request, such as ``Item`` or ``Put``. An item
+    may have an attribute of such a name too, so an object with typed values has no wrapper."""
     if type(found) is dict:
         for name in _WRAPPERS:
             if type(found.get(name)) is dict and not any(map(is_typed, found.values())):

@@ -10,10 +10,12 @@ which the file names no table belong to the table ``UNNAMED``.
 
 Rules:
     - Tables are never mixed. A survey finds their names before the first item is written.
-    - A part of a table must not pass for the whole. So the last page must not name a next one, and
-      an export must have the files and the numbers of items that its manifests list.
-    - Only the last part of a path in a manifest is used, so that it names no file elsewhere.
-    - An item that several facets (views of one table) of a model show is read once.
+    - An incomplete table must be noticed. So the last page of a scan must not point to a further
+      page, and an export must have the files and the numbers of items that its manifests list.
+    - Only the file name of a path in a manifest is used, so that a manifest cannot point to a file
+      outside the export's folder.
+    - A model may show the same item in several facets (views of one table). Such an item is read
+      once.
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ survey then ends, so that a large pipe is not copied to disk."""
 
 
 class ItemReader:
-    """Reads the items of the table with this name, or with None those of the only table."""
+    """Reads the items of one table. If ``table`` is None, the file must have only one table."""
 
     def __init__(self, table: str | None) -> None:
         self._table = table
@@ -171,8 +173,8 @@ class ItemReader:
             yield found.where, item
 
     def _check_last_page(self) -> None:
-        # A cursor is the JSON member by which a table's last page names a next one. One that covers
-        # several tables is filed under "".
+        # A cursor is the JSON member by which a page says that another page follows, so the last
+        # page must have none. A cursor that covers several tables is filed under "".
         for table, cursor in self._envelopes.cursors.items():
             if cursor and (not self._is_chosen or table in ("", self._table)):
                 raise IncompleteSource(
@@ -189,8 +191,9 @@ def _attributes(found: FoundItem, *, is_first: bool) -> dict[str, Any]:
         raise InvalidEntry(f"{where}: an import only puts items: remove this {found.request}")
     if type(found.typed) is not dict:
         raise InvalidEntry(f"{where}: an item must be an object, not {reprlib.repr(found.typed)}")
-    # Give this advice only if the first item is plain. If the first is typed and a later one is
-    # not, it would not help: the extracted array would be recognised as DynamoDB's again.
+    # Give this advice only if the first item is plain. If the first item is typed and a later one
+    # is not, the advice would not help: the extracted array would be recognised as DynamoDB's JSON
+    # again.
     if is_first and found.typed and not any(map(has_type, found.typed.values())):
         raise InvalidEntry(
             f'{where}: no attribute is a typed value such as {{"N": "1.5"}}: for plain objects, '
@@ -239,7 +242,7 @@ def data_files(folder: Path, accept_missing: bool) -> list[tuple[Path, int | Non
             f"{folder} has no {_FILES}, so a missing data file would go unnoticed: download the "
             f"export's whole folder, or pass {ACCEPT_MISSING} to import the files that it has"
         )
-    # Page 9 precedes page 10.
+    # Shorter names come first, so that page 9 precedes page 10.
     return [(path, None) for path in sorted(paths, key=lambda it: (len(it.name), it))]
 
 

@@ -6,12 +6,14 @@ tags only within lists and maps.
 
 Rules:
     - No number passes through a float.
-    - A list or map may hold plain JSON, as in models of NoSQL Workbench. One that mixes plain and
-      typed values is refused, because its ``{"S": "a"}`` may be a text or a map.
-    - A cell is a list or a map only if all its parts are valid typed values. Other JSON is text.
+    - A list or map may hold plain JSON, as in models of NoSQL Workbench. A list or map that mixes
+      plain and typed values is refused, because ``{"S": "a"}`` in it could mean the text "a" or a
+      plain map.
+    - A CSV cell is read as a list or a map only if all its parts are valid typed values. Other JSON
+      is text.
     - The console writes the number 7 and the text "7" alike. So such a cell stays text, unless the
       user or the header gives its type. After the last row, a warning suggests a type for each
-      column in which all cells fit one.
+      column whose cells all fit that type.
     - The cell ``null`` is None in a column of any type but text.
 """
 
@@ -55,7 +57,7 @@ _SPELLINGS: Final = {
         )
     },
 }
-"""How the console writes the types that it does not mark, the narrowest first."""
+"""Patterns for the types that the console writes without a tag. The narrowest type comes first."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -63,9 +65,9 @@ _log = get_logger("dynamokv.backup")
 def attribute_value(typed: Any, *, strict: bool = True) -> Any:
     """The value of an ``AttributeValue``. Raises ``ValueError``.
 
-    Without ``strict``, a number may lack its quotes, and a list or map the types of its parts, as
-    in files that were written by hand. That is only for files known to be DynamoDB's, because plain
-    JSON may have ``{"N": 1}`` too.
+    Without ``strict``, a number may lack its quotes, and the parts of a list or map may lack their
+    type tags, as in files that were written by hand. That is only for files known to be DynamoDB's,
+    because plain JSON may have ``{"N": 1}`` too.
     """
     match next(iter(typed.items())) if type(typed) is dict and len(typed) == 1 else None:
         case ("S", str(value)) | ("BOOL", bool(value)):

@@ -40,12 +40,12 @@ INDENTATION_MAX: Final = 256 * limits.MiB
 CHUNK_BYTES: Final = 64 * limits.KiB
 
 PIPE_MEMORY_BYTES: Final = limits.MiB
-"""What is read ahead of a pipe stays in memory up to this size, and then goes to a temporary file.
-Usually only the first rows are read ahead."""
+"""The bytes that are read ahead from a pipe stay in memory up to this size, and then go to a
+temporary file. Usually only the first rows are read ahead."""
 
 GROWTH: Final = 16
 """The factor by which the buffer grows for an entry that it does not hold yet. The entry is parsed
-again each time, so few steps must reach the maximum size."""
+again each time, so the buffer should reach its maximum size in few steps."""
 
 FAULTS: Final = (ValueError, TypeError, ArithmeticError, RecursionError)
 """What the libraries raise for entries that they cannot read, among them those nested too deep."""
@@ -84,7 +84,7 @@ class IncompleteSource(InvalidEntry):
 
 
 class TooLarge(ValueError):
-    """An entry does not end within its bound."""
+    """An entry is longer than its size limit."""
 
     def __init__(self, bound: int) -> None:
         super().__init__(
@@ -185,7 +185,8 @@ class _RecordedPipe:
         return data
 
     def _next(self, size: int) -> bytes:
-        """A file that has failed may seem to end at the next read, so its failure is repeated."""
+        """Read from the pipe. After an error, a further read could look like the normal end of the
+        file, so the same error is raised again."""
         if self._failure:
             raise self._failure
         try:
@@ -270,7 +271,8 @@ class Text:
         return window
 
     def look_ahead(self, size: int) -> str:
-        """The next characters, without using them up. Damage ends them, and is reported later."""
+        """The next characters, without using them up. If the file is damaged, the result ends at
+        the damage, and a later read reports the error."""
         with suppress(ValueError):
             while len(self.buffer) - self.at < size and self.read_more():
                 pass
@@ -281,8 +283,9 @@ class Text:
         self.entry_size = self._dropped = 0
 
     def drop_indentation(self) -> bool:
-        """Leave out the spaces that begin a line, from here to the end of the file. That changes no
-        JSON, whose strings have no line ends. Returns False if they are left out already."""
+        """Leave out the spaces that begin a line, from here to the end of the file. This does not
+        change the meaning of JSON, because a JSON string cannot span lines. Returns False if they
+        are left out already."""
         if self._drops_indentation:
             return False
         self._drops_indentation = True

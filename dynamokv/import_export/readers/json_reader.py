@@ -8,8 +8,9 @@ An *entry* is one key with its value. These are the shapes of a document:
     an envelope   {"results": [{...}, {...}], "total": 2}, which is refused
 
 ``Text`` is a position in the file, and "here" means that position. Its ``buffer`` has what was read
-so far, from the offset ``at`` on. ``take`` moves on, and ``read_more`` extends the buffer. That
-raises ``TooLarge`` if an entry exceeds its maximum size, which counts from ``begin_entry``.
+so far, from the offset ``at`` on. ``take`` moves on, and ``read_more`` extends the buffer.
+``read_more`` raises ``TooLarge`` if an entry exceeds its maximum size, which counts from
+``begin_entry``.
 
 The standard library decodes each entry. Only the brackets and commas between entries are read here.
 
@@ -18,9 +19,9 @@ Rules:
       values.
     - An object is such a map only if it is alone in its file, and does not look like an entry. So a
       misspelt entry is refused, and does not become two keys.
-    - An envelope is the usual answer of an API: a list of records, beside nothing but counts and
-      cursors. As a map, it would give useless keys such as ``results`` and ``total``. So it is
-      refused before anything is written. ``read_map`` takes any object.
+    - An envelope is the usual answer of an API: an object with one list of records, whose other
+      members are only counts and cursors. As a map, it would give useless keys such as ``results``
+      and ``total``. So it is refused before anything is written. ``read_map`` takes any object.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ _DECODER: Final = json.JSONDecoder()
 
 _TOKEN_CHARACTERS: Final = 12
 """An error this close to the end of the buffer may be a token that is cut off there. The longest
-are ``-Infinity`` and an escaped surrogate pair."""
+tokens are ``-Infinity`` and an escaped surrogate pair."""
 
 _ENTRY_MEMBERS_MAX: Final = 16
 """An object with more members is no entry, even if one of them is named ``key`` or ``value``."""
@@ -55,7 +56,8 @@ _LOOKAHEAD_CHARACTERS: Final = 1 << 18
 """A first object of more characters is judged by its first members, and not decoded twice."""
 
 _RECOGNISED_CHARACTERS: Final = 1 << 20
-"""How far a document is searched for its first typed item. A larger one is known by its start."""
+"""How many characters of a document are searched for a first item in DynamoDB's typed JSON. A
+longer item is recognised by its start."""
 
 _REST_OF_A_NUMBER: Final = re.compile(r"[.eE+-]*\Z")
 _NO_SPACE: Final = re.compile(r"\S")
@@ -74,7 +76,8 @@ _METADATA: Final = re.compile(
     r"|pagination|offset|limit|(has_?)?more|header|took|timed_out|shards|status|success|ok|rid"
     r"|ConsumedCapacity|LastEvaluatedKey)"
 )
-"""The usual names of an envelope's counts and cursors. ``_RECORDS`` has those of its list."""
+"""The usual names of an envelope's counts and cursors. ``_RECORDS`` has the usual names of its list
+of records."""
 
 
 def read_lines(content: PeekableFile) -> Entries:
@@ -185,7 +188,7 @@ def _refuse_envelope(text: Text) -> None:
     """Raise ``ValueError`` if the object that begins here only wraps a list of records."""
     found, is_whole = _first_members(text)
     # An envelope has one member apart from its metadata. In the answer to a scan of DynamoDB, that
-    # is ``Items``, whatever else it has.
+    # member is ``Items``, whatever other members there are.
     names = [name for name in found if not _METADATA.fullmatch(name) and name != "UnprocessedKeys"]
     if "Items" in found and found.keys() & _OF_A_SCAN:
         names = ["Items"]
@@ -219,7 +222,8 @@ def _map(text: Text) -> Entries:
 
 
 def members(text: Text) -> Iterator[str]:
-    """Stop at each value of the object that begins here, and yield its name."""
+    """Move ``text`` to each value of the object that begins here, and yield the value's name. The
+    caller must consume the value before it asks for the next name."""
     return (_name(text) for _ in parts(text, "}"))
 
 
@@ -232,7 +236,8 @@ def _name(text: Text) -> str:
 
 
 def parts(text: Text, closing: str) -> Iterator[int]:
-    """Stop at each part of the array or object that begins here, and yield its number."""
+    """Move ``text`` to each part of the array or object that begins here, and yield the part's
+    number. The caller must consume the part before it asks for the next number."""
     text.take(1)
     if text.skip_space() == closing:
         text.take(1)
@@ -255,7 +260,7 @@ def _expect(text: Text, characters: str) -> str:
 
 
 def next_value(text: Text, decoder: json.JSONDecoder = _DECODER) -> Any:
-    """Use up the next value."""
+    """Decode the next value, and move past it."""
     text.skip_space()
     try:
         value, size = _peek_value(text, decoder=decoder)

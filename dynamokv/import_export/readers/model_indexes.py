@@ -49,8 +49,8 @@ def offer_indexes(indexes: dict[str, tuple[str, ...]], bucket: Key, atomic: bool
         )
     place = option("--bucket", bucket if isinstance(bucket, str) else fsdecode(bucket))
     for name, keys in indexes.items():
-        # ``--field`` and ``--sort-by`` take a dot for a step into a nested field, and ``--sort-by``
-        # refuses a leading minus sign.
+        # ``--field`` and ``--sort-by`` read a dot in a name as a path to a nested field, and
+        # ``--sort-by`` refuses a leading minus sign.
         if any("." in key for key in keys) or any(key.startswith("-") for key in keys[1:]):
             _log.warning("%r needs a function, because %r would not be read as names", name, keys)
         else:

@@ -1,10 +1,10 @@
 """Removes what django-redis puts around a serialized value: compression, and the herd tuple.
 
 The *herd tuple* is ``(Marker(), value, time)``, which django-redis's ``HerdClient`` pickles in
-place of each value. To load that would run code and need the application's classes, so the pickle's
-opcodes are edited instead: the marker becomes plain data, and the time is popped. The value is then
-on top of the stack, which is what a pickle returns. The edit changes neither the lengths of the
-pickle's frames, nor the numbers in its memo, to which the value may refer.
+place of each value. Loading that pickle would run code and need the application's classes, so the
+pickle's opcodes are edited instead: the marker becomes plain data, and the time is popped. The
+value is then on top of the stack, which is what a pickle returns. The edit changes neither the
+lengths of the pickle's frames, nor the numbers in its memo, to which the value may refer.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ _MARKERS: Final = {
     _NAMES + b"\x93\x94)\x81": _NAMES + b"\x86\x94)\x86",
     b"cdjango_redis.client.herd\nMarker\nq\0)\x81": b"Nq\0)\x86",
 }
-"""The marker and its replacement, from protocol 4 on and before it. ``TUPLE2`` replaces
-``STACK_GLOBAL`` and ``NEWOBJ``, and ``NONE`` replaces ``GLOBAL``."""
+"""The pickled marker and its replacement: first for protocol 4 and later, then for older protocols.
+``TUPLE2`` replaces ``STACK_GLOBAL`` and ``NEWOBJ``, and ``NONE`` replaces ``GLOBAL``."""
 
 _END: Final = re.compile(rb"(?s).*(\x87)(?:\x94|q.|r.{4})\.")
 """``TUPLE3``, its entry in the memo, and ``STOP``."""
@@ -46,7 +46,7 @@ def is_compressed(data: bytes) -> bool:
 
 
 def decompressed(data: bytes) -> bytes:
-    """What zlib, gzip, lzma or zstd has compressed. Other data is returned as it is, and so is a
+    """Decompress data of zlib, gzip, lzma or zstd. Other data is returned as it is, and so is a
     stream that is damaged or holds more than a cache entry may."""
     if data.startswith(_ZLIB_OR_GZIP):
         with suppress(zlib.error):

@@ -1,7 +1,8 @@
 """How each adapter's keys and values are laid out in Redis, and in a ring.
 
-In Redis, the layout is that of the library's own backend. In a ring, it is that of the adapter in
-``dynamokv.contrib``: atomic keys in one bucket. The tests run both side by side.
+An *adapter* is dynamokv's backend for a library such as Django or Celery. In Redis, the layout is
+that of the library's own backend. In a ring, it is that of the adapter in ``dynamokv.contrib``:
+atomic keys in one bucket. The tests run both side by side.
 
 Rules:
     - No framework is imported, because the command also runs where none is installed.
@@ -32,9 +33,10 @@ WINDOW: Final = "moving or sliding window"
 CHORD: Final = "running chord"
 
 EVICTABLE_BYTES_MIN: Final = 256
-"""Smaller values are never evicted after an import. Redis does not record whether ``add`` wrote a
-value, and the locks and marks that ``add`` stores are small: a flag, a time or a task's id.
-Evicting such a value would free little more space than its tombstone takes."""
+"""Smaller values are never evicted after an import. Applications store locks and marks with the
+cache's ``add``, and these must not be evicted. Redis does not record which call wrote a value, but
+such values are small: a flag, a time or a task's id. Evicting such a value would free little more
+space than its tombstone takes."""
 
 _DICT: Final = re.compile(rb"!?\x80[\x02-\x05](\x95.{8})?\}|\s*\{", re.DOTALL)
 """The beginning of a dict, as a pickle or in JSON."""
@@ -56,7 +58,7 @@ class Layout(ABC):
 
     Args:
         prefix: the key prefix in the library's settings; None for the library's default.
-        bucket: the adapter's bucket; empty for the one that it has by default.
+        bucket: the adapter's bucket; empty for the adapter's default bucket.
     """
 
     DEFAULT_PREFIX: ClassVar[bytes] = b""
@@ -86,7 +88,7 @@ class Layout(ABC):
 
     @abstractmethod
     def to_ring(self, key: bytes, data: bytes) -> tuple[bytes, Any] | None:
-        """The key and the value in the bucket, or None for a key of someone else."""
+        """The key and the value in the bucket, or None if the key is another program's."""
 
     @abstractmethod
     def to_redis(self, key: bytes, value: Any) -> tuple[bytes, bytes]:
@@ -104,12 +106,12 @@ class Layout(ABC):
         return False
 
     def unpacks(self, data: bytes) -> bool:
-        """Whether ``to_ring`` decompresses this string, if it takes it."""
+        """Whether ``to_ring`` would have to decompress this Redis string."""
         return False
 
     def may_evict(self, key: bytes, value: Any) -> bool:
-        """Whether this value is a cached one, and no session or lock. ``key`` is the key in
-        Redis, because the ring may have only its hash."""
+        """Whether the ring may evict this value, because it is not a session or a lock. ``key`` is
+        the key in Redis, because the ring may have only its hash."""
         return False
 
     def _has_prefix(self, key: bytes, data: bytes) -> bool:
@@ -137,8 +139,8 @@ class Django(Layout):
 
     @classmethod
     def prefix_in_redis(cls, key: bytes, data: bytes) -> bytes | None:
-        """The ``KEY_PREFIX`` that a string proves to be in use. A name such as ``user:7:visits``
-        proves none by itself."""
+        """The ``KEY_PREFIX`` of a Redis key, if the key or its value shows that Django wrote it. A
+        name such as ``user:7:visits`` has Django's form, but is no proof by itself."""
         if session := cls._SESSION.match(key):
             return session[1]
         version = cls._VERSION.search(key)
@@ -283,8 +285,8 @@ class FlaskSession(Layout):
 
 
 class Limits(Layout):
-    """The fixed windows of limits, which are counters. The other strategies keep a window in a
-    list or in two keys."""
+    """The fixed windows of limits, which are counters. Moving and sliding windows, which Redis
+    keeps in a list or in two keys, are not copied."""
 
     DEFAULT_PREFIX = b"LIMITS"
     _KEY_BYTES_MAX: Final = 1000
@@ -314,7 +316,8 @@ class Limits(Layout):
 
 class Celery(Layout):
     """The results of tasks and saved groups: the same keys and bytes on both sides, with any
-    ``global_keyprefix``. Each backend has keys of its own for a chord."""
+    ``global_keyprefix``. The keys of a running chord differ between the two backends, and are not
+    copied."""
 
     HAS_LARGE_ENTRIES = IS_LASTING = True
     _RESULT: Final = re.compile(rb"celery-task(set)?-meta-")
@@ -344,8 +347,9 @@ class Celery(Layout):
 
 
 class KeyValue(Layout):
-    """py-key-value: a JSON document, under ``COLLECTION::KEY`` in Redis. The document has both
-    names, so even those that the ring has hashed go back."""
+    """py-key-value: a JSON document, under ``COLLECTION::KEY`` in Redis. The document contains the
+    collection and the key, so an entry can be copied back to Redis even if the ring has hashed
+    these names."""
 
     _COLLECTION_BYTES_MAX: Final = 200
     _KEY_BYTES_MAX: Final = 800
@@ -396,8 +400,8 @@ LAYOUTS: Final[dict[str, type[Layout]]] = {
     "cachelib": Cachelib,
     "flask-session": FlaskSession,
 }
-"""By the adapter's name. ``adapter_of`` takes the first that matches, so the layouts whose keys are
-most distinctive come first."""
+"""The layouts, by the adapter's name. ``adapter_of`` takes the first that matches, so the layouts
+whose keys are most distinctive come first."""
 
 
 def adapter_of(key: bytes, data: bytes) -> str | None:

@@ -3,7 +3,8 @@
 Rules:
     - Such a key does not stop the copy, because a running server cannot be corrected like a file.
       The copy fails at its end, unless the caller accepts missing keys.
-    - A key of another library is counted too, but is not missing: nobody has asked for it.
+    - A key of another library is counted too, but does not make the copy fail, because the caller
+      has not asked for it.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ class LeftOutKeys:
         self._counts[reason] += 1
 
     def checked(self, copied: int, accept_missing: bool) -> dict[str, int]:
-        """The numbers by reason, at the end of a copy. Raises ``BackupError`` for missing keys."""
+        """At the end of a copy, the number of keys left out for each reason. Raises ``BackupError``
+        for missing keys."""
         if self._missing and not accept_missing:
             reasons = "; ".join(
                 f"{reason}: {count:,}, such as {self._examples[reason]!r}"

@@ -2,8 +2,9 @@
 
 Rules:
     - The server is only read.
-    - No adapter reads what this import writes. So it warns of keys that look like an adapter's,
-      which ``redis_moves`` copies.
+    - The adapters (dynamokv's backends for libraries such as Django) do not find the keys that this
+      import writes. So the import warns of keys that look like such a library's. ``redis_moves``
+      copies those keys to where the adapter reads them.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from dynamokv.wire.messages.atomic import INTEGER_MAX
 NOT_TEXT: Final = "not UTF-8"
 
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
-"""What ``INCR`` takes for a number."""
+"""The strings that Redis's ``INCR`` accepts as a number."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -85,9 +86,9 @@ def import_redis(
         bucket: the bucket that gets the keys.
         atomic: make atomic keys. Strings that are integers become ``int``, so that ``incr`` goes on
             counting.
-        ordinary: write ordinary keys even into a bucket with an index, a feed or only other kinds.
-        text: make the values ``str``, decoded as UTF-8. Other values cannot be copied.
-        one_node: the server is one primary of a Redis Cluster, and you import each of them.
+        ordinary: write ordinary keys even if the bucket has an index, a feed or other key kinds.
+        text: decode the values as UTF-8, to ``str``. Invalid UTF-8 cannot be copied.
+        one_node: the server is one primary of a Redis Cluster. Import each primary separately.
         accept_missing: succeed even if some keys cannot be copied.
         overwrite: replace the values of keys that already exist in the ring. By default, existing
             keys are skipped.

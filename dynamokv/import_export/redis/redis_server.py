@@ -2,12 +2,12 @@
 
 Rules:
     - Each command is short, so that the server's other clients do not wait.
-    - Sizes are read before values, so that a batch has bounded memory, and a string that no ring
-      takes is never fetched.
+    - Sizes are read before values, so that a batch has bounded memory, and a string that is too
+      large for the ring is never fetched.
     - Redis reports an expiry as the time that is left. The time that a key then spends waiting in
       this process is subtracted. Otherwise a slow ring would prolong the key's life.
-    - A copy fails if the server has restarted meanwhile. redis-py connects again without a word,
-      but a cursor of ``SCAN`` means nothing to another process, and written keys may be lost.
+    - A copy fails if the server has restarted meanwhile. redis-py reconnects silently, but a
+      ``SCAN`` cursor is not valid in the restarted server, and written keys may be lost.
     - A server that has only a part of the keys is refused: a node of a cluster, or a replica
       without its primary.
     - No message includes the URL, and no error has a ``__cause__``, because either may hold the
@@ -32,13 +32,14 @@ from dynamokv.import_export.redis.left_out import LeftOutKeys
 from dynamokv.util.real_time import monotonic
 
 SCAN_KEYS: Final = 500
-"""Keys of one ``SCAN``, and of one pipeline: a millisecond of the server's time."""
+"""The number of keys in one ``SCAN`` and in one pipeline. They take about a millisecond of the
+server's time."""
 
 READ_BYTES: Final = 8 * limits.MiB
 """The bytes of values after which a pipeline is sent."""
 
 TIMEOUT_SECONDS: Final = 30.0
-"""For a connection and for each answer, unless the URL gives other times."""
+"""The timeout for connecting and for each answer, unless the URL gives other times."""
 
 PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
 
@@ -120,7 +121,8 @@ class Server:
             progress(Progress(min(1.0, number * SCAN_KEYS / size) if size else 0.0, count, 0))
 
     def write(self, strings: list[tuple[bytes, bytes, int]], wall_ms: int, overwrite: bool) -> int:
-        """Set keys to values that expire by the clock of ``wall_ms``. Returns how many were set."""
+        """Set each key to its value. ``wall_ms`` is the current time, by which each expiry time is
+        converted to a ttl. Returns how many were set."""
         with self._explained():
             pipeline = self._client.pipeline(transaction=False)
             for key, value, expires_ms in strings:
@@ -133,7 +135,8 @@ class Server:
         connection.on_connect()
 
     def _facts(self) -> dict[str, Any]:
-        """The fields of ``INFO``. A user who may not ask for them gets the mode from ``HELLO``."""
+        """The fields of ``INFO``. If the Redis user may not run ``INFO``, only ``cluster_enabled``
+        is returned, which ``HELLO`` reveals."""
         with self._explained():
             with suppress(self._library.ResponseError):
                 return dict(self._client.info())
@@ -244,8 +247,8 @@ def _options_of(url: str, parse: Callable[[str], dict[str, Any]]) -> dict[str, A
     options: dict[str, Any] = {}
     with suppress(ValueError):  # its text may quote the password
         parts = urlsplit(url)
-        # redis-py would take the start of a password with a slash for the host, and would read
-        # database 0 in place of one that is no number.
+        # Check the URL first. If a password contains a slash, redis-py would take the text before
+        # the slash for the host. And if the database is not a number, it would use database 0.
         is_path_valid = parts.scheme == "unix" or re.fullmatch(r"/?\d*/?", parts.path)
         if is_path_valid and (parts.scheme == "unix" or "@" not in parts.query + parts.fragment):
             options = parse(parts.scheme + url[len(parts.scheme) :])
