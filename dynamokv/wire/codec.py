@@ -32,8 +32,9 @@ _ENCODERS: Final[dict[type, Callable[[cbor2.CBOREncoder, Any], None]]] = {
     str: cbor2.CBOREncoder.encode_string,
 }
 """cbor2's own encoders by type. Without this table, cbor2 recognizes a list through the abstract
-base classes. They run Python code, and cbor2 ignores what a signal handler raises there (Ctrl-C).
-The other types are listed because a miss in the table costs more than encoding them."""
+base classes. That check runs Python code, and cbor2 ignores any exception in it, so a Ctrl-C at
+that moment would be lost. The other types are listed because a miss in the table costs more than
+encoding them."""
 
 encode = partial(cbor2.dumps, encoders=_ENCODERS)
 """Encode one item. A named tuple becomes the list of its fields."""

@@ -45,15 +45,18 @@ _T = TypeVar("_T")
 
 
 class Trait(Flag):
-    """How the layers treat a type of message. They ask with ``schema.having``."""
+    """Flags that say how a type of message is treated. ``schema.having`` returns all types that
+    have a trait. In the descriptions below, "it" is a message with that trait."""
 
     CALL = auto()
-    """An application makes it. A client forwards it, and a shared member serves it for workers."""
+    """It is a request that an application makes. A client forwards it to a member. A worker process
+    sends it to the member that the workers of its host share."""
     WRITE = auto()
     """It can change a key, or reach subscribers. For atomic keys that depends on the action: see
     ``is_write``."""
     ATOMIC = auto()
-    """A call for atomic keys. Its token makes it safe to send again."""
+    """A call for atomic keys. It carries a token by which a repetition is recognised, so it is safe
+    to send again."""
     OPEN_TO_CLIENTS = auto()
     """The key of a client is enough to send it."""
     RATE_LIMITED = auto()
@@ -64,7 +67,7 @@ class Trait(Flag):
     """Its frame carries the send time, so that the receiver can drop it when its budget is
     spent."""
     TAKES_CREDIT = auto()
-    """It holds flow-control credit of its receiver until it is answered."""
+    """It counts against the flow-control limit of unanswered requests to its receiver."""
     ANSWERED_AT_CLOSE = auto()
     """Its sender waits for the answer, so it is refused if the receiver closes or is unreachable.
     Requests without this trait are repeated by a timer of their sender."""
@@ -74,13 +77,14 @@ class Trait(Flag):
     FOR_ANY_MEMBER = auto()
     """Any member can coordinate it, not only an owner of its keys."""
     FOR_FIRST_OWNER = auto()
-    """It is forwarded to the first owner of its keys. Other calls rotate over the candidates."""
+    """It is forwarded to the first owner of its keys. Other calls go to the suitable members in
+    turn."""
     HEDGED = auto()
     """If its answer is late, it is also forwarded to a second member."""
     BY_NAMES = auto()
     """Sender and receiver must agree on the owners of its ``names``."""
     BY_KEYS = auto()
-    """Sender and receiver must agree on the owners of its row ``keys``."""
+    """Sender and receiver must agree on the owners of the row keys in its field ``keys``."""
     NEEDS_STORED_TOPOLOGY = auto()
     """It waits until the receiver has the sender's topology on its disk."""
 
@@ -102,7 +106,8 @@ class Trait(Flag):
 
 TAG_OF: Final[dict[type[Any], int]] = {}
 TRAITS: Final[dict[type[Any], Trait]] = {}
-"""Both are complete once ``schema.py`` is imported."""
+"""The tag and the traits of each type of message. Both tables are complete once ``schema.py`` is
+imported."""
 
 
 def message(tag: int, traits: Trait | None = None) -> Callable[[type[_T]], type[_T]]:
@@ -145,10 +150,10 @@ class WireField(NamedTuple):
     """A field, as its annotation describes it.
 
     Attributes:
-        type, limits: of the field, or of each item if it is a list.
-        of_list: the limits of that list; None if the field is no list.
-        parallel_to: the name of the list whose length it has, if any.
-        may_be_empty: it may be empty instead.
+        type, limits: the type and the bounds of the field, or of each item if the field is a list.
+        of_list: the bounds of the list itself; None if the field is no list.
+        parallel_to: the name of the list that must have the same length as this one, if any.
+        may_be_empty: this list may also be empty, whatever the length of ``parallel_to``.
         enum: if it is an enum, what turns its number into its value. Its ``type`` is then ``int``.
     """
 
@@ -180,7 +185,8 @@ def _enum_field(name: str, kind: Any) -> WireField:
 
 
 def fields_of(cls: type[Any]) -> list[WireField]:
-    """The fields of a message. Annotations are slow to evaluate, so the import never asks."""
+    """The fields of a message. Annotations are slow to evaluate, so this is never called at
+    import."""
     fields = []
     last_list = ""
     for name, hint in get_type_hints(cls, include_extras=True).items():

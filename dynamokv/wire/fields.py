@@ -13,11 +13,13 @@ ONE: Final = Bounds(1, 1)
 NOT_EMPTY: Final = Bounds(least=1)
 
 DISTINCT: Final = Bounds(distinct=True)
-"""If a key came twice, the second write would not see the first."""
+"""No item of the list may come twice. If a message wrote one key twice, the second write would not
+see the first."""
 
 
 def exactly(length: int) -> Bounds:
-    """For a short byte string of this length, which the size of its message leaves out."""
+    """The bounds of a short byte string of exactly this length. It does not count in the estimated
+    size of its message."""
     return Bounds(length, length, is_data=False)
 
 
@@ -34,7 +36,8 @@ MemberId: TypeAlias = Annotated[bytes, exactly(NODE_ID_BYTES)]
 Value: TypeAlias = Annotated[bytes, Bounds(most=limits.VALUE_BYTES_MAX)]
 
 Label: TypeAlias = Annotated[bytes, Bounds(is_data=False)]
-"""A context, a checksum or a ballot, which the size of its message leaves out."""
+"""A short byte string, such as a context, a checksum or a ballot. It does not count in the
+estimated size of its message."""
 
 Name: TypeAlias = Annotated[bytes, Bounds(test=keys.is_name)]
 Names: TypeAlias = Annotated[list[Name], Bounds(least=1, distinct=True)]
@@ -46,7 +49,7 @@ Cursor: TypeAlias = Annotated[bytes, Bounds(most=keys.ROW_KEY_BYTES_MAX, is_data
 """A row key or a part of one, which bounds or selects a range. It may be empty."""
 Position: TypeAlias = Annotated[bytes, Bounds(2, keys.ROW_KEY_BYTES_MAX + 1, is_data=False)]
 """A place in the order of all rows. Its first two bytes are a partition. It may be one byte longer
-than any row key, so that it can name the place right behind one."""
+than any row key, so that it can name the place right behind any row."""
 
 EncodedTopology: TypeAlias = list[Any]
 """Its items are validated by ``ring.record_codec``."""

@@ -46,7 +46,7 @@ _BODY = slice(HEAD_BYTES, None)
 _FIRST_MESSAGE = HEAD_BYTES + 1
 _LIST_HEAD = slice(HEAD_BYTES, _FIRST_MESSAGE)
 _COUNTDOWNS = {list_of(count): range(count, 0, -1) for count in range(1, 24)}
-"""By such a head: how many messages are left before each one, such as 3, 2, 1."""
+"""Maps the one-byte head of a list to a countdown of its messages: 3, 2, 1 for a list of three."""
 
 _reader_of = READERS.get
 
@@ -68,7 +68,8 @@ def head(tag: bytes, sender: bytes) -> bytes:
 def encode_frame(
     frame_head: bytes, messages: Sequence[Message], writers: Writers = WRITERS
 ) -> bytes:
-    """A frame of these messages. ``writers`` are those for the release of its receiver."""
+    """A frame of these messages. ``writers`` are the functions that encode each type of message in
+    the form that the receiver's release understands."""
     parts = [frame_head, list_of(len(messages))]
     for message in messages:
         parts += writers[type(message)](message)
@@ -137,8 +138,9 @@ class FrameReader:
         messages: list[Message] = []
         at = _FIRST_MESSAGE
         for left in _COUNTDOWNS.get(frame[_LIST_HEAD], ()):
-            # The first ``KEY_BYTES`` of a message select the reader of its type. That appends the
-            # message, and returns where it ends; or else ``None``.
+            # The first ``KEY_BYTES`` of a message select the reader of its type. The reader appends
+            # the message to ``messages``, and returns the offset of its end. It returns ``None`` if
+            # it cannot read the message.
             read = _reader_of(frame[at : at + KEY_BYTES], read_nothing)
             end = read(frame, at, messages)
             if not end:

@@ -25,8 +25,9 @@ full width, so a ``Struct`` packs and unpacks it, and a value is copied only onc
 
 Rules:
     - Source text is made of declarations alone, never of what a peer has sent.
-    - A reader accepts only what cbor2 and the check would accept, with the same result. It leaves
-      anything else to them, and they raise the error.
+    - A reader accepts only what cbor2 and the check would accept, with the same result. For any
+      other input it returns None. That input then goes to cbor2 and the check, which raise the
+      error if it is malformed.
     - A reader catches no exception. It would have to check whether a signal handler has raised that
       exception, which costs more than reading a whole message.
 """
@@ -48,7 +49,7 @@ from dynamokv.wire.schema import TAG_OF
 LARGE_BYTES: Final = 1 << 14
 """From this size on, copies are most of the cost of a record."""
 
-# First bytes of CBOR items. ``true`` follows ``false``.
+# First bytes of CBOR items. The byte for ``true`` is ``_FALSE + 1``.
 _U64 = b"\x1b"
 _BYTES = b"\x5a"
 _LIST_OF_ONE = b"\x81"
@@ -201,7 +202,8 @@ def _start(cls: type[Any]) -> bytes:
 
 
 def _runs(source: _Source) -> list[list[_Slot]]:
-    """The fixed form, in runs of one ``Struct`` each; none if the message has no such form.
+    """The layout of a message's fixed form, split into *runs*: stretches of fixed size that one
+    ``Struct`` can pack. The list is empty if the message has no fixed form.
 
     A byte string of variable length ends its run: the run has the length, in the format
     ``_LENGTH``, and the bytes follow.
@@ -239,7 +241,8 @@ def _struct(run: list[_Slot]) -> struct.Struct:
 
 
 def _look_up(source: _Source, field: WireField) -> str:
-    """The condition that finds an enum by its bytes, in half the time of a ``Struct``."""
+    """Source text for a condition that reads an enum field by looking its bytes up in a dict. That
+    takes half the time of a ``Struct``."""
     assert field.enum is not None
     assert field.limits.most is not None
     numbers = range(field.limits.least, field.limits.most + 1)
@@ -249,14 +252,16 @@ def _look_up(source: _Source, field: WireField) -> str:
 
 def _make_reader(cls: type[Any]) -> _Function:
     """``read(frame, at, messages)`` appends the message that begins at this position, and returns
-    where it ends. That may be behind a truncated frame. Returns None for any other form."""
+    where it ends. If the frame is truncated, that position may lie beyond the frame's end. It
+    returns None if the message is not in the fixed form."""
     source = _Source(cls)
     add = source.lines.append
     runs = _runs(source)
     if not runs:
         return read_nothing
     last = source.fields[-1]
-    # A last run of two slots, a head and an enum, needs no ``Struct``.
+    # If the last run consists only of a CBOR head and an enum, ``_look_up`` reads it without a
+    # ``Struct``.
     enum_run = runs.pop() if last.enum and len(runs) > 1 and len(runs[-1]) == 2 else None
     for run in runs:
         layout = _struct(run)
@@ -348,8 +353,9 @@ def _make_writer(cls: type[Any]) -> _Function:
     if runs := _runs(source):
         _write_fixed(source, runs)
     for name, kind, limits, of_list, *_ in source.fields:
-        # Records and values are the lists of byte strings without further rules. Keys have a
-        # ``test``, and short labels such as checksums set ``is_data`` to False.
+        # Add a faster path for a single large record or value. Such a field is a list of byte
+        # strings with neither ``test`` nor ``is_data``. That excludes keys, which have a ``test``,
+        # and short labels such as checksums, which set ``is_data`` to False.
         if of_list and kind is bytes and limits.test is None and limits.is_data is None:
             add(f"if len({name}_) == 1 and len({name}_[0]) >= {LARGE_BYTES}:")
             add(f"    return {source.bind(_write_large)}({source.tag}, *message)")
@@ -375,7 +381,9 @@ WRITERS: Final = _table(_make_writer, lambda cls: cls)
 CHECKS: Final = _table(_make_check, TAG_OF.__getitem__)
 
 READERS: Final = _table(_make_reader, lambda cls: (_start(cls) + _U64)[:KEY_BYTES])
-"""By the start of a message. A tag below 24 takes one byte, and the head of an id follows it."""
+"""The readers, by the first ``KEY_BYTES`` bytes of a message: the head of its list, and its tag. A
+tag below 24 takes only one byte, so the key then also includes the first byte of the message's
+id."""
 
 
 def check_all(items: list[Any], old_checks: Mapping[int, _Function] = {}) -> list[Message]:

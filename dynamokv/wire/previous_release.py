@@ -6,11 +6,12 @@ form, so the next release deletes this file and the lines that call it.
 
 Rules:
     - A peer gets the old forms until it has named a higher feature level than that of 0.9.0 on its
-      present connection. Earlier connections prove nothing: it may have been restarted with either
-      release, or be so old that it is refused, and it must be able to read why.
+      present connection. Earlier connections prove nothing, because the peer may have been
+      restarted with either release. It may even run a release that is too old to be admitted, and
+      must then be able to read the refusal.
     - An old form is recognised by a retired tag or action, or by its number of fields, whoever has
-      sent it. So in a message of the present form, no text and no budget has a hidden meaning, as
-      some have in 0.9.0.
+      sent it. In the old forms, some texts and time budgets have a hidden meaning. In a message of
+      the present form, they have none.
     - NEVER CHANGE the numbers or the texts of this file: 0.9.0 has the same.
 """
 
@@ -38,8 +39,9 @@ LEVEL: Final = 19
 """The feature level of 0.9.0."""
 
 CONNECTIONS_MAX: Final = 16_384
-"""Incoming connections whose release is kept. A member is not told when one ends, so it forgets the
-one that it has not answered for the longest time."""
+"""The most incoming connections for which a member remembers that the peer runs a later release
+than 0.9.0. A member is not told when a connection ends. So at this limit, it forgets the connection
+on which it has not answered for the longest time."""
 
 
 # --- purposes, which 0.9.0 sends as budgets -------------------------------------------------------
@@ -47,9 +49,10 @@ one that it has not answered for the longest time."""
 _REPAIR_BUDGET_MS: Final = 56_332
 
 _REPAIR_BUDGETS: Final = {0: 1, _REPAIR_BUDGET_MS: _REPAIR_BUDGET_MS - 1}
-"""0.9.0 takes a request with one of these budgets for repair. So a call that happens to have such a
-budget is sent with the one that it maps to, a millisecond off. A member that may have lost writes
-still serves repair, and would otherwise answer a call that it must refuse."""
+"""The keys of this table are the time budgets by which 0.9.0 marks a request as repair. If an
+ordinary call happens to have such a budget, it is sent with the table's value, which differs by a
+millisecond. Otherwise a member that may have lost writes, and so serves only repair, would answer a
+call that it must refuse."""
 
 
 def _purpose_as_budget(message: Fetch | Replicate) -> tuple[Any, ...]:
@@ -81,27 +84,29 @@ _DETAILS: Final = {
     Cause.INDEXED: "the bucket has stored indexes that this writer does not know, so nothing was "
     "written: upgrade this process to dynamokv 0.8 or later",
 }
-"""0.9.0 compares the whole detail with these."""
+"""0.9.0 recognises each of these causes by a ``detail`` that equals its text exactly."""
 
 _PHRASES: Final = {
     Cause.TOO_OLD: "rollback_to",
     Cause.OWNERS_LOST: "if the missing members will not return, run `python -m dynamokv recover",
 }
-"""0.9.0 searches the detail for these."""
+"""0.9.0 recognises each of these causes by a ``detail`` that contains its phrase."""
 
 _NO_ROOM: Final = re.compile(r"\b(memory|disk|data)\b[^;]* is full|the disk refused")
 """Matches the texts that stand for the cause ``NO_ROOM``: a full member, or a refused write."""
 
 _AT_BOUND: Final = " is full ("
 """In a failure with the code ``OVERLOADED``, 0.9.0 takes this text to mean that the
-coordinator's store has reached its size limit. Without it, it takes the coordinator for busy."""
+coordinator's store has reached its size limit. Without this text, 0.9.0 takes the coordinator to be
+busy."""
 
 
 _SECONDS: Final = re.compile(r"[0-9]{1,12}\.[0-9]{6}")
-"""The detail of a failure with the code ``RATE_LIMITED``."""
+"""In 0.9.0, the ``detail`` of a failure with the code ``RATE_LIMITED`` is the number of seconds to
+wait, in this format."""
 
 _WITH_ADDRESS: Final = (m.JoinReason.ASK, m.JoinReason.ELECTED)
-"""The detail of these answers is an address."""
+"""In 0.9.0, a ``JoinAnswer`` with one of these reasons has an address as its ``detail``."""
 
 
 def _cause_as_text(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
@@ -160,7 +165,8 @@ def _present_join_answer(answer: m.JoinAnswer) -> Message:
 # --- sloppy reads, which 0.9.0 marks by a member that does not exist ------------------------------
 
 _FALLBACKS_FOLLOW: Final = bytes(NODE_ID_BYTES)
-"""Among the ``replicas`` of a sloppy read. It is the first of them if no owner has answered."""
+"""A fake node id, by which 0.9.0 marks a read as sloppy in ``GetDone.replicas``. It is the first
+item of that list if no owner has answered."""
 
 
 def _old_read(done: m.GetDone) -> tuple[Any, ...]:
@@ -185,7 +191,8 @@ _UP, _LEAVING = 0, 1
 _STATES: Final = {m.Motive.IF_SPARE: 100, m.Motive.STAY: 101, m.Motive.AGAIN: 102}
 
 _LEAVING_SINCE: Final = 1000
-"""A state of this number plus an epoch means leaving, for a call that began in that epoch."""
+"""In 0.9.0, a ``ChangeRequest`` with the state 1000 + E asks for a leave whose call began in the
+epoch E."""
 
 
 def _old_change(change: m.ChangeRequest) -> tuple[Any, ...]:
@@ -207,14 +214,17 @@ def _present_change(change: m.ChangeRequest) -> Message:
 # --- what 0.9.0 also reads in the present form, and so is only read -------------------------------
 
 _JOIN_WITHOUT_REGION, _USES = 15, 95
-"""Retired tags."""
+"""The retired tags of two messages of 0.9.0: a ``JoinRequest`` without a region, and a ``Reads``
+that has only ages."""
 
 _PLAN_WITHOUT_OPTIONS, _PLAN_IN_REGION = 4, 11
-"""Retired actions of a ``ManageRequest``. The last of the members of the second is a region."""
+"""Retired actions of a ``ManageRequest``. With ``_PLAN_IN_REGION``, the last item of the field
+``members`` is the name of a region."""
 
 
 def _check_uses(item: list[Any]) -> Message:
-    """Only the ages of ``Reads``. They show one read of each key, at least."""
+    """Convert the old form of ``Reads``, which has only the time since each key's last read. The
+    number of reads is unknown, so one read is assumed for each key."""
     reads: Reads = CHECKS[TAG_OF[Reads]]([*item, [], []])
     return reads._replace(counts=[1] * len(reads.ages_ms), spans_ms=[0] * len(reads.ages_ms))
 
@@ -245,8 +255,9 @@ _SHORTER: Final[
     m.GetDone: (_old_read, _present_read),
     m.ChangeRequest: (_old_change, _present_change),
 }
-"""The messages whose old form lacks their last fields. One function returns the fields of the old
-form. The other completes a message that has arrived in it, and has defaults for those fields."""
+"""The messages whose old form lacks their last fields. Each has two functions. The first turns a
+present message into the fields of the old form. The second takes a message that has arrived in the
+old form, with defaults in the missing fields, and fills in their real values."""
 
 _LONGER: Final[dict[type[Any], tuple[int, Any]]] = {
     LeaseRequest: (3, 0),
@@ -254,7 +265,8 @@ _LONGER: Final[dict[type[Any], tuple[int, Any]]] = {
     WritesSettled: (1, 0),
     m.AtomicBatch: (5, []),
 }
-"""The messages whose old form has a field that nobody uses: its position, and its only value."""
+"""The messages whose old form has an extra field that nobody uses. Each entry has the position of
+that field, and the value that is always sent in it."""
 
 
 def _check_shorter(kind: type[Any], item: list[Any]) -> Message:
@@ -315,7 +327,8 @@ def writers_for(level: int) -> Writers:
 
 
 def takes_greeting(level: int) -> bool:
-    """Whether a member of this level lets a client or a worker name its own in ``Features``."""
+    """Whether a member of this feature level accepts a ``Features`` message from a client or a
+    worker, by which the sender names its own level."""
     return level > LEVEL
 
 
@@ -324,7 +337,7 @@ class PeerWriters:
 
     Args:
         levels: the level that each member has named on its present connection. The core keeps it.
-        node_id: that of this process.
+        node_id: the node id of this process.
     """
 
     def __init__(self, levels: Mapping[bytes, int], node_id: bytes) -> None:

@@ -1,9 +1,10 @@
 """The types of ``status()``, whose result is a plain dictionary. ``docs/reference/metrics.md``
-explains the fields. Ids are in hexadecimal, times are in seconds, and a text that gives the reason
-for a fault is empty without that fault.
+explains the fields. Ids are in hexadecimal, times are in seconds, and a field that explains a fault
+is an empty string while there is no such fault.
 
-A client returns the status of the member that it has asked, so both have one type. During a rolling
-upgrade, that member may lack the newer fields: read those with ``get``.
+A client returns the status of the member that it has asked, so the result has the same type on a
+client as on a member. During a rolling upgrade, that member may lack the newer fields: read those
+with ``get``.
 """
 
 # No ``from __future__ import annotations``: TypedDict would compile each one at import.

@@ -12,7 +12,7 @@ Rules:
     - ONLY APPEND to the fields of a message, and to its enums. No position or number is reused,
       because members of different versions exchange these messages.
     - A message is the tuple of its fields, so it needs no conversion. A busy node creates 18
-      million an hour; a frozen dataclass takes twice as long.
+      million messages an hour, and a frozen dataclass would take twice as long to create.
     - Every field of a decoded message has been validated against its declaration
       (``declaration.py``).
     - A request has an ``id`` (unique for the sender, repeated in the reply), a ``version`` (the

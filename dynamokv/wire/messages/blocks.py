@@ -39,7 +39,8 @@ class AskStreams(NamedTuple):
 
 @message(77)
 class StreamsOffered(NamedTuple):
-    """The partitions that are large enough for a stream; none if the store cannot make blocks."""
+    """Answers ``AskStreams`` with the partitions that are large enough for a stream; none if the
+    store cannot make blocks."""
 
     id: int
     partitions: list[int]
@@ -91,8 +92,9 @@ class ChangesFetched(NamedTuple):
 
 @message(148)
 class SourceCopied(NamedTuple):
-    """From a new owner: it has durably stored all that the receiver had of each of these
-    partitions, as of some moment at which the partition had the given version. It has no answer."""
+    """A new owner tells a member from which it has copied these partitions that the copy is
+    complete and on its disk. For each partition, it has all that the receiver held at some moment
+    when the partition had the version in ``versions``. This message is not answered."""
 
     partitions: list[int]
     versions: Parallel[list[int]]
@@ -110,16 +112,16 @@ class BlockSummary(NamedTuple):
     """What the receiver of a block has to know of its rows, without looking at them."""
 
     tree: bytes
-    """Their Merkle tree, encoded."""
+    """The encoded Merkle tree of the rows."""
     rows: int
     passing: int
-    """Rows that are tombstones, or expire."""
+    """The number of rows that are tombstones, or have an expiry time."""
     latest: int
-    """The latest timestamp in their contexts."""
+    """The latest timestamp in the contexts (version vectors) of the rows."""
     has_own: bool
-    """A context names the receiver's actor."""
+    """Whether the context of some row names the receiver's actor, the id under which it writes."""
     buckets: bytes
-    """Their ``BucketCounts``, encoded."""
+    """The encoded ``BucketCounts`` of the rows."""
 
 
 def encode_block(

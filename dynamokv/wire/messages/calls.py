@@ -47,18 +47,19 @@ from dynamokv.wire.messages.snapshots import SnapshotRequest
 @message(8, Trait.OWNER_WRITE)
 class PutRequest(NamedTuple):
     """Write these names, which all have the same owners. ``delete`` writes tombstones; the values
-    are then empty. At a sloppy level, fallback members count only if ``sloppy`` is set. At other
-    levels they never do, and it is sent as False, because members of the previous release would
-    count them.
+    are then empty. Fallback members stand in for owners that cannot be reached. They count towards
+    a sloppy consistency level only if ``sloppy`` is set. At other levels they never count.
+    ``sloppy`` is then sent as False, because members of the previous release would otherwise count
+    them.
 
     ``contexts`` has, for each name, the token from an earlier read or put, which says what this
     write replaces. ``b""`` stands for none, and the list is empty if no name has one. The values
     expire ``ttl_ms`` after the put by the coordinator's wall clock, or at ``expires_ms``, which
-    keeps the expiry of an earlier write. 0 means no expiry. For a counter, the context names a
-    change instead (``records/counters.py``).
+    keeps the expiry of an earlier write. 0 means no expiry. For a counter, the item of ``contexts``
+    identifies the change to the counter instead (``records/counters.py``).
 
-    ``keeps_expiry``: ``expires_ms`` is what the writer has read. If the key was extended since, the
-    later expiry counts.
+    If ``keeps_expiry`` is set, ``expires_ms`` is the expiry that the writer has read. If the key's
+    expiry has been extended since that read, the later expiry counts.
 
     A name with a context may be repeated. Its writes are applied in their order.
     """
@@ -97,13 +98,15 @@ class PutError(IntEnum):
     SIBLINGS = 2
     """The key would have too many siblings, or too large ones."""
     ELSEWHERE = 3
-    """No refusal: another reply to this request answers the name. It never leaves a process."""
+    """This is no refusal: it says that the name's result is in another reply to the same request.
+    This code is used only within a process, and is never sent."""
     SET = 4
     """The key holds a set, and the value is an ordinary one."""
 
 
 ONE_BY_ONE: Final = "the coordinator takes only one write of a key in a request"
-"""The detail of a failure that makes the sender split a request which repeats a name."""
+"""The ``detail`` of the failure with which a coordinator refuses a request that writes one name
+several times. The sender then sends those writes one by one."""
 
 
 @message(9, Trait.CALL_ANSWER)
@@ -156,7 +159,8 @@ class GetDone(NamedTuple):
             only the first ones; the client asks again for the rest.
         seals: the keyed checksum of each record's context, if the request was ``sealed``.
         sloppy: too few owners have answered for a strict quorum.
-        has_owner: an owner has answered. If not, the records hold only what hints know.
+        has_owner: an owner has answered. If not, the records come only from *hints*: writes that
+            fallback members keep for unreachable owners.
     """
 
     id: int
@@ -189,13 +193,15 @@ class FailedCode(IntEnum):
     UNSUPPORTED = 9
     """Not applied: a member of the ring is of a release that does not know the request."""
     NO_COPY = 10
-    """Not applied: no owner answers, and fallback members do not know enough of one of the names.
-    Other names may succeed alone. Only calls at sloppy levels end like this, and batches of writes
-    that keep too large siblings. The sender repeats each name alone."""
+    """Not applied, because of one of the names. The other names may succeed, so the sender repeats
+    each name alone. This happens in two cases. At a sloppy level, no owner may answer while the
+    fallback members know too little of the name. In a batch of writes, the siblings that the writes
+    keep may be too large."""
 
     @property
     def if_uncertain(self) -> FailedCode:
-        """The code instead of one that means "not applied", if that is not certain."""
+        """The code to report in place of this one, if an earlier attempt of the request may have
+        been applied."""
         can_repeat = self in (FailedCode.REGROUP, FailedCode.REPEAT)
         return FailedCode.REPEAT if can_repeat else FailedCode.INDETERMINATE
 
@@ -275,8 +281,8 @@ class Scan(NamedTuple):
 
     @property
     def partitions(self) -> range:
-        """The partitions on whose owners sender and receiver must agree: all of the range with
-        ``own``, and otherwise none."""
+        """The partitions on whose owners sender and receiver must agree: all partitions of the
+        range if ``own`` is set, and otherwise none."""
         return range(partition_of(self.start) if self.own else self.until, self.until)
 
 
@@ -293,7 +299,7 @@ class Scanned(NamedTuple):
 
 
 def scan_of(request: Scan | ReadPage) -> Scan:
-    """The ``Scan`` for the same rows."""
+    """The ``Scan`` that lists the same rows as this request."""
     if isinstance(request, Scan):
         return request
     return Scan(

@@ -19,7 +19,7 @@ class Cause(IntFlag):
     """A put's coordinator has shut down cleanly without answering. A worker reads the keys to find
     out whether the put was applied."""
     HELD = 8
-    """A transaction holds the key. The caller waits for that transaction, and then ends it."""
+    """A transaction holds the key. The caller waits for that transaction to finish."""
     TOO_LARGE = 16
     """A key's old and new value do not fit into one write intent of a transaction."""
     MAYBE_APPLIED = 32
@@ -27,9 +27,10 @@ class Cause(IntFlag):
     SUPERSEDED = 64
     """Another recovery call has taken the place of this one."""
     TOO_OLD = 128
-    """The ring needs a higher feature level than the newcomer has named."""
+    """The release of the process that wants to join is too old: the ring needs a higher feature
+    level."""
     OWNERS_LOST = 256
-    """Most owners are down, and not expected back. The detail has the advice to recover."""
+    """Most owners are down, and not expected back. The ``detail`` advises a forced recovery."""
     INDEXED = 512
     """The writer does not know the indexes and feeds of the bucket. The write is certainly not
     applied, whatever became of its earlier attempts. The caller loads the bucket's catalog."""
@@ -37,4 +38,5 @@ class Cause(IntFlag):
 
 NO_CAUSE: Final = Cause(0)
 NO_ROOM: Final = Cause.NO_ROOM
-"""Each write to a replica prepares such a refusal, and a look-up in the enum is slower."""
+"""A faster name for ``Cause.NO_ROOM``. Every write to a replica needs this value, to prepare the
+refusal that is sent if the disk fails."""

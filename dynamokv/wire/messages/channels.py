@@ -26,28 +26,32 @@ SUBSCRIBED: Final = b"\x00"
 GAP: Final = b"\x01"
 
 ELSEWHERE: Final = 1 << 63
-"""The owner that sends this message to the subscribers does not remember the publisher's previous
-one, which may therefore have gone through another owner."""
+"""A flag in a record's ``previous``. It says that the owner which delivers this message does not
+remember the publisher's previous message. That previous message may therefore have gone through
+another owner."""
 
 NUMBERS_PER_SECOND: Final = 1_000_000
 """A message's number is the time of its publisher's monotonic clock, in microseconds. So two
 numbers tell the time between their messages."""
 
 CHANNELS_MAX: Final = 10_000
-"""Channels whose last number a publisher remembers. The one used least recently is forgotten."""
+"""The most channels for which a publisher remembers the number of its last message. The channel
+used least recently is forgotten."""
 
 _MESSAGE: Final = 2
 _HEAD: Final = struct.Struct(">BQQQ")
 
 
-# It is answered at once, and must stay with the first owner, so it takes no flow-control credit.
+# A ``Publish`` is exempt from flow control, because it is answered at once, and must not be
+# diverted from the channel's first owner.
 @message(74, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.BY_NAMES)
 class Publish(NamedTuple):
     """Pass a value to the subscribers of the one channel in ``names``. Answered by ``Published``.
 
-    ``publisher`` identifies a handle, and is 0 until its process has numbered the request.
-    ``number`` rises with each of its messages, and ``previous`` is the number of its last one on
-    this channel, or 0. By these, subscribers recognise repeated, late and missing messages.
+    ``publisher`` identifies the application's handle that publishes. It is 0 until
+    ``MessageNumbers`` has numbered the request. ``number`` rises with each message of that
+    publisher, and ``previous`` is the number of its last message on this channel, or 0. By these
+    fields, subscribers recognise repeated, late and missing messages.
     """
 
     id: int
@@ -69,8 +73,9 @@ class Published(NamedTuple):
 
 class MessageNumbers:
     """Numbers the messages of one publisher, whose id is ``identity``. The application's handle
-    keeps this object even if its member leaves the ring or joins again. Under a new identity,
-    subscribers would not notice the loss of the last messages of the old one."""
+    keeps this object even if its member leaves the ring or joins again. If the publisher took a new
+    identity then, subscribers could not notice that the last messages under the old identity were
+    lost."""
 
     def __init__(self) -> None:
         self.identity = self._number = 0
@@ -87,8 +92,8 @@ class MessageNumbers:
         return Publish(id, version, budget_ms, names, value, self.identity, self._number, previous)
 
     def take_back(self, publish: Publish) -> None:
-        """Undo ``give`` for a message that was certainly not published. If no later one of its
-        channel has been numbered, subscribers then see no gap."""
+        """Undo ``give`` for a message that was certainly not published. Subscribers then see no
+        gap, unless a later message on the same channel has already been numbered."""
         name = publish.names[0]
         if publish.publisher == self.identity and self._last.get(name) == publish.number:
             self._last[name] = publish.previous

@@ -24,7 +24,8 @@ clock."""
 
 
 def _is_cache_prefix(prefix: bytes) -> bool:
-    """Whether it has the whole name of one atomic bucket, which is not that of the locks."""
+    """Whether the prefix begins with the whole name of an atomic bucket, other than the bucket that
+    holds the locks."""
     # A valid name has a key of at least one byte after its bucket, so any byte is appended.
     return is_atomic_name(prefix + b"-") and not is_lease_name(prefix)
 
@@ -34,15 +35,16 @@ _Length: TypeAlias = Annotated[int, Bounds(most=limits.KEY_BYTES_MAX)]
 _Lengths: TypeAlias = Annotated[list[_Length], Bounds(most=limits.CLEAR_LENGTHS_MAX)]
 
 
-# It waits for a change of the ring, so it takes no credit.
+# This request waits for a change of the topology, so it is exempt from flow control.
 @message(
     112, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.FOR_ANY_MEMBER | Trait.HEDGED
 )
 class ClearRequest(NamedTuple):
-    """Put a clear mark into force that is later than the version ``after``. A mark is made only
-    while the ring has that version, so a late or repeated request clears nothing again. With
-    ``after`` 0, the request only asks for the version. Answered by ``ClearReply``. A failure with
-    ``UNSUPPORTED`` says that the keys have to be deleted one by one."""
+    """Clear a cache, by a clear mark that is newer than the ring's version ``after``. A new mark is
+    made only while the ring still has the version ``after``, so a late or repeated request clears
+    nothing again. With ``after`` 0, the request only asks for the version. Answered by
+    ``ClearReply``. A failure with ``UNSUPPORTED`` says that the keys have to be deleted one by
+    one."""
 
     id: int
     version: int
@@ -70,8 +72,8 @@ class ClearReply(NamedTuple):
 @message(114)
 class WantClear(NamedTuple):
     """Asks the leader for a mark in the topology that follows this epoch. ``absent`` are the
-    members whose confirmation of the mark is not awaited: those that are down, full, in doubt or
-    silent."""
+    members whose confirmation of the mark is not awaited: those that are down, full, silent, or in
+    doubt (they may have lost writes)."""
 
     epoch: int
     prefix: _Prefix
@@ -98,7 +100,8 @@ class StoredVersion(NamedTuple):
 
 @message(117)
 class Swept(NamedTuple):
-    """Tells the leader whether a whole pass under this epoch has found no cleared value."""
+    """Reports to the leader on the sender's sweep. ``is_clean`` says that a whole pass over its
+    rows, under the topology of this epoch, has found no cleared value."""
 
     epoch: int
     is_clean: bool

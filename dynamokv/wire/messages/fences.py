@@ -2,8 +2,8 @@
 served by ``protocol/membership/agreeing/fences.py``.
 
 A bucket's *catalog* lists its indexes and feeds. Its *fence*, in the topology, is the lowest
-version of the catalog that a writer must know. Owners refuse other writers, which would bypass an
-index or a feed.
+version of the catalog that a writer must know. Owners refuse a writer that knows only an older
+catalog, because its write would bypass an index or a feed.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ _Bucket: TypeAlias = Annotated[bytes, Bounds(most=limits.BUCKET_NAME_BYTES_MAX, 
 
 @message(170, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
 class FenceRequest(NamedTuple):
-    """Raise the fence of an atomic bucket to ``catalog_version``. If it ``lifts``, remove a fence
-    that is not above that version. The sender repeats the request until a ``FenceReply`` says that
-    it is done."""
+    """Raise the fence of an atomic bucket to ``catalog_version``. If ``lifts`` is set, remove the
+    fence instead, unless it is above that version. The sender repeats the request until a
+    ``FenceReply`` says that it is done."""
 
     id: int
     version: int
@@ -34,8 +34,9 @@ class FenceRequest(NamedTuple):
     @property
     def partitions(self) -> tuple[int]:
         """The partitions whose version the sender must know. A fence gives every partition a new
-        version, so any one will do: a client is then told to fetch the topology with the fence, and
-        has it when the request is done."""
+        version, so naming one partition is enough. A client that repeats the request after the
+        change is then told to fetch the new topology. So it knows the fence by the time the request
+        is done."""
         return (0,)
 
 
@@ -49,7 +50,8 @@ class FenceReply(NamedTuple):
 
 @message(172)
 class WantFence(NamedTuple):
-    """Passes a ``FenceRequest`` to the leader, for the record that follows this epoch."""
+    """Passes a ``FenceRequest`` to the leader, which is to make the change in the topology that
+    follows this epoch."""
 
     epoch: int
     bucket: _Bucket

@@ -17,19 +17,23 @@ class InspectTopic(IntEnum):
     """What an ``Inspect`` asks about, and what its ``subject`` is. Append only."""
 
     KEY = 1
-    """A name: what the member holds of it."""
+    """Asks what the member holds of a key. The subject is the key's name."""
     SIZES = 2
-    """A row key: the sizes of the next rows of its partition."""
+    """Asks for the sizes of the next rows of a partition. The subject is the row key to begin
+    at."""
     ACTIVITY = 3
-    """A random id of the asker: the hot keys and slow calls since it last asked."""
+    """Asks for the hot keys and slow calls since the sender last asked. The subject is a random id
+    of the sender."""
     WAITS = 4
-    """A name: what it waited for at the member, from ``since_ms`` to ``until_ms``."""
+    """Asks what requests for a key waited for at the member, from ``since_ms`` to ``until_ms``. The
+    subject is the key's name."""
     ITEM_SIZES = 5
     """As ``SIZES``, for ordered items only."""
     ROW_COUNTS = 6
-    """Anything: the number of rows in each of the member's partitions."""
+    """Asks for the number of rows in each of the member's partitions. The subject is ignored."""
     LIVE_KEYS = 7
-    """A name: the number of keys that its bucket has in each of the member's partitions."""
+    """Asks for the number of keys that a bucket has in each of the member's partitions. The subject
+    is the name of any key in that bucket."""
 
 
 class RowKind(IntEnum):
@@ -48,7 +52,8 @@ class RowKind(IntEnum):
 
 
 _Count: TypeAlias = Annotated[int, Bounds(most=(1 << 48) - 1)]
-"""Sums of these are sent on, and have to fit into 64 bits."""
+"""A number of at most 48 bits, so that a sum of many such numbers still fits into the 64 bits of a
+message's field."""
 
 
 @message(130, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.RATE_LIMITED)
@@ -57,8 +62,8 @@ class Inspect(NamedTuple):
 
     Attributes:
         member: the id of the member that is to answer.
-        known_epoch: that of the caller's topology. If it is outdated, the answer also lists the
-            members.
+        known_epoch: the epoch of the caller's topology. If it is outdated, the answer also lists
+            the members.
         topic, subject: an ``InspectTopic``, and what it is asked about.
         since_ms, until_ms: the period that ``WAITS`` asks about.
     """
@@ -75,13 +80,14 @@ class Inspect(NamedTuple):
 
     @property
     def names(self) -> tuple[bytes, ...]:
-        """It reads no key, so it counts as the use of none."""
+        """Empty, because this request reads no key, and must not count as the use of one."""
         return ()
 
 
 @message(131)
 class SampleReads(NamedTuple):
-    """To a worker or a client: send your ``ReadSample``, and sample for this much longer."""
+    """A member asks a worker or a client to send its ``ReadSample``, and to go on sampling its
+    local reads for ``duration_ms``."""
 
     duration_ms: Duration
 
@@ -89,8 +95,8 @@ class SampleReads(NamedTuple):
 @message(132)
 class ReadSample(NamedTuple):
     """The local reads of a worker or a client since its last sample: their ``total``, their most
-    frequent ``names``, and the ``counts`` of those. Also an empty one tells the member that its
-    sender understands ``SampleReads``."""
+    frequent ``names``, and the ``counts`` of those. Even an empty sample is useful: it tells the
+    member that its sender understands ``SampleReads``."""
 
     total: _Count
     names: list[AnyName]
@@ -105,7 +111,8 @@ class SlowCall(NamedTuple):
         process, action: who made the call, and what kind of call it was.
         name, keys: the name of its first key, and the number of its keys.
         since_ms: when it began, by the caller's wall clock.
-        cpu_ms: what other threads of the process computed meanwhile; 0 if that is not known.
+        cpu_ms: the CPU time that other threads of the process used during the call; 0 if that is
+            not known.
     """
 
     process: str

@@ -1,4 +1,5 @@
-"""Introductions: what a process knows of itself, for another one that it meets
+"""Introductions: messages in which a process describes itself and its ring to another process. They
+decide what happens if two rings, or two copies of one member, meet
 (``protocol/membership/joining/verdicts.py``).
 
 Rule: an ``Introduction`` that is not an answer travels alone, in a frame without a ring tag (the
@@ -20,7 +21,7 @@ ASKS_INTRODUCTION: Final = 1 << 63
 
 
 class Reach(IntEnum):
-    """How far a member is from serving, by how much of its ring it reaches. Append only."""
+    """How much of its ring a member reaches, and whether it serves requests. Append only."""
 
     MINORITY = 0
     MAJORITY = 1
@@ -29,7 +30,8 @@ class Reach(IntEnum):
 
 
 class Stake(IntEnum):
-    """What would be lost if a ring gave way to another. Append only."""
+    """What would be lost if the members of a ring gave it up, and joined another ring. Append
+    only."""
 
     NOTHING = 0
     INDEPENDENCE = 1
@@ -42,9 +44,10 @@ class Intent(IntEnum):
 
     ANSWER = 0
     QUESTION = 1
-    """The receiver answers with its own."""
+    """The receiver is to answer with its own introduction."""
     RELAY = 2
-    """It is not the sender's own, but that of a rival of the sender's ring."""
+    """The introduction does not describe the sender. The sender passes it on to the members of its
+    ring, to warn them of a stronger, competing ring that it has met."""
 
 
 def _is_ring_id(ring: bytes) -> bool:
@@ -53,22 +56,25 @@ def _is_ring_id(ring: bytes) -> bool:
 
 @message(134)
 class Introduction(NamedTuple):
-    """One process. Without a ring, only the fields up to ``run`` have a meaning.
+    """Describes one process. If the process has no ring, only the fields up to ``run`` have a
+    meaning.
 
     Attributes:
-        cluster, partitions, n: those of its ring, or else its settings.
+        cluster, partitions, n: the name of its ring, the number of partitions, and the number of
+            copies of each key. Without a ring, these come from its settings.
         member: its node id, which belongs to its data directory.
         run: a random number, which differs between two processes on copies of one directory.
         ring: the id of its ring; empty if it has none.
         epoch, lineage: the epoch of its ring record, and a hash of the members' ids and addresses
-            in it. Records of one epoch that have different lineages come from a fork.
+            in it. If two records have the same epoch and different lineages, the ring has split
+            into two that change independently.
         size: the number of members in that record.
         is_durable: its ring was founded with data directories.
         is_provisional: its ring was founded lately, because no seed knew of another one.
         reach, stake, intent: a ``Reach``, a ``Stake`` and an ``Intent``.
         rejoins: its settings let it set its store aside, and join as a new member.
-        is_home: this run began at the address that its directory had recorded, or other members
-            have accepted its new one.
+        is_home: the process has started at the address that is recorded in its data directory, or
+            the other members have accepted its new address.
         used_ms, started_ms: the wall times at which the previous run last used the directory, and
             at which this run began.
     """

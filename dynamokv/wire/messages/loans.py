@@ -21,8 +21,8 @@ class LoanRequest(NamedTuple):
 
     Attributes:
         number: rises with each request of a run.
-        wanted, spans_ms: the names of the keys to lend. Each has a time span in milliseconds, and
-            is left out if it was written more recently than that.
+        wanted, spans_ms: the names of the keys to lend. Each key has a time span in milliseconds. A
+            key that was written within its span is not lent.
         used, hits: a sample of the lent keys that were read lately, and the total number of reads.
         unused: lent keys that the borrower has dropped.
     """
@@ -40,8 +40,8 @@ class LoanRequest(NamedTuple):
 class LoanGranted(NamedTuple):
     """Answers the request with this ``run`` and ``number``. The loan runs for ``term_ms`` from that
     request, and is to be renewed every ``period_ms``. ``names`` are the newly lent keys, and
-    ``copies`` their records as they are cached. Earlier copies stay valid if ``generation`` is that
-    of the last grant; otherwise the borrower drops them."""
+    ``copies`` their records as they are cached. The copies from earlier grants stay valid if
+    ``generation`` is the same as in the last grant; otherwise the borrower drops them."""
 
     run: int
     number: int
@@ -71,7 +71,8 @@ class NoLoan(IntEnum):
 
 @message(125)
 class LoanRefused(NamedTuple):
-    """Do not ask again within this time; ``reason`` is a ``NoLoan``."""
+    """Refuses a loan. The borrower must not ask again for ``pause_ms``; ``reason`` is a
+    ``NoLoan``."""
 
     reason: int
     pause_ms: Duration
@@ -79,7 +80,8 @@ class LoanRefused(NamedTuple):
 
 @message(126)
 class LoanReturned(NamedTuple):
-    """The sender uses no loan any more that it has asked for up to this ``number``."""
+    """The borrower gives up every loan that it has asked for in its requests up to this
+    ``number``."""
 
     run: int
     number: int
@@ -87,7 +89,8 @@ class LoanReturned(NamedTuple):
 
 @message(127)
 class Recall(NamedTuple):
-    """Drop the copies of these keys; without keys, all of this lender. Answered by ``Recalled``."""
+    """Tells a borrower to drop its copies of these keys. If ``names`` is empty, it drops all copies
+    that it has from this lender. Answered by ``Recalled``."""
 
     id: int
     names: list[AnyName]
@@ -95,7 +98,8 @@ class Recall(NamedTuple):
 
 @message(128)
 class Recalled(NamedTuple):
-    """The copies are gone, and no earlier request will bring them back."""
+    """Answers ``Recall``: the borrower has dropped the copies, and will not take them again from a
+    late answer to an earlier ``LoanRequest``."""
 
     id: int
 

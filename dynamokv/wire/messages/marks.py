@@ -17,7 +17,7 @@ class Mark(NamedTuple):
     receiver remembers. Answered by ``Marked``.
 
     Attributes:
-        run: identifies the sender's present start.
+        run: identifies the sender's process, and changes at each restart.
         in_doubt: the sender's copy may have lost writes, and counts in no quorum.
     """
 
@@ -28,9 +28,9 @@ class Mark(NamedTuple):
 
 @message(85)
 class Marked(NamedTuple):
-    """Answers a ``Mark``, whose ``run`` it repeats. ``mark`` is the highest that the sender has
-    ever had from the receiver; 0 if that is no member. ``epoch`` is that of the sender's
-    topology."""
+    """Answers a ``Mark``, whose ``run`` it repeats. ``mark`` is the highest mark that the sender of
+    this answer has ever got from its receiver; 0 if the receiver is not a member. ``epoch`` is that
+    of the sender's topology."""
 
     run: int
     mark: int

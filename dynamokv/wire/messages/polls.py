@@ -18,16 +18,20 @@ class PollKind(IntEnum):
     """What the names of a session stand for. Append only."""
 
     KEYS = 1
-    """Keys, as a majority of their owners has them. Any member serves applications with it."""
+    """The names are keys, which are reported as a majority of their owners has them. An application
+    can open such a session at any member."""
 
     REPLICAS = 2
-    """The member's own copies of keys. It serves the members that watch keys for applications."""
+    """The names are keys, and only the member's own copies are reported. A member that serves a
+    ``KEYS`` session opens such sessions at the owners."""
 
     CHANNELS = 3
-    """Channels, with the messages of all their owners. Any member serves applications with it."""
+    """The names are channels, and the messages of all their owners are reported. An application can
+    open such a session at any member."""
 
     OWNED_CHANNELS = 4
-    """Channels, with the messages that the member fans out itself. It serves other members."""
+    """The names are channels, and only the messages that were published through this member are
+    reported. Other members open such sessions."""
 
 
 # A poll waits at its member on purpose. So it lacks two traits of a call for keys: it takes no
@@ -35,8 +39,8 @@ class PollKind(IntEnum):
 @message(72, Trait.DATA_CALL)
 class Poll(NamedTuple):
     """Change the subscriptions of a session, and wait for its news. Answered by ``News``, or by
-    ``Failed``: ``RATE_LIMITED`` and ``OVERLOADED`` leave the session as it was, others end it. A
-    poll that arrives while another waits causes that one to be answered.
+    ``Failed``: the codes ``RATE_LIMITED`` and ``OVERLOADED`` leave the session as it was, and other
+    codes end it. If a new poll arrives while an earlier one waits, the earlier poll is answered.
 
     Attributes:
         kind: a ``PollKind``.
@@ -66,8 +70,8 @@ class News(NamedTuple):
 
     Attributes:
         held_ms: how long the poll has waited at the member.
-        age_ms: with this answer, the subscriber has all that was acknowledged until this long
-            before the answer was sent.
+        age_ms: how current the subscriber is after this answer. It has every write that was
+            acknowledged at least this long before the answer was sent.
         handles, records: the subscriptions that have news, and for each the record of its key, or
             an event of its channel.
         seals: for each record, the keyed checksum of its context; the list may be empty.

@@ -32,7 +32,7 @@ BOOT_MS_MAX = (1 << 44) - 1
 """The highest boot time. Like the milliseconds of the hybrid clock, it has 44 bits."""
 
 COUNTER_MAX = (1 << 32) - 1
-"""The highest counter, which a thousand increments a second reach in fifty days. The next
+"""The highest counter. At a thousand increments a second, it is reached in fifty days. The next
 incarnation then adds one to the boot time, and has the counter 0."""
 
 DISK: Final = bytes(16)

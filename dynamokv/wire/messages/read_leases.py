@@ -1,16 +1,16 @@
 """Read leases: their messages, and the encoding of a copy (``protocol/extensions/leases``).
 
 A read lease lets its *holder* answer reads from its own store: the *grantor*, another owner,
-answers no write that the holder has not confirmed. A *copy* is a record as it is cached.
+acknowledges a write only after the holder has confirmed it. A *copy* is a record as it is cached.
 
 ::
 
     copy of an ordinary key = checksum of the context, 8 bytes | record, nothing if there is none
     copy of an atomic key   = applied u8 | version u64 | expires_ms u64 | content
 
-In all of the messages, ``run`` is the id of the holder's present start, and ``number`` counts its
-lease requests since then. ``keys`` are row keys, and ``record_digests`` has the hash of a record
-for each.
+In all of the messages, ``run`` identifies the holder's process, and changes at each restart.
+``number`` counts the lease requests of that process. ``keys`` are row keys, and ``record_digests``
+has the hash of a record for each.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ class LeaseRequest(NamedTuple):
 @message(118)
 class PartialLeaseRequest(NamedTuple):
     """A ``LeaseRequest`` of a holder that needs no lease from the owners in ``without``, because
-    they seem to be away. If one of them coordinates a write, the grantor waits for the holder in
-    its place."""
+    they seem to be away. Such an owner would not wait for the holder's confirmation of a write that
+    it coordinates. So the grantor waits for that confirmation before it answers that owner."""
 
     run: int
     number: int
@@ -50,9 +50,9 @@ class PartialLeaseRequest(NamedTuple):
 @message(87)
 class LeaseGranted(NamedTuple):
     """The request with this ``run`` and ``number`` is granted for ``term_ms``, which may be less
-    than it asked for. ``grantor_run`` identifies the grantor's present start, and ``generation`` a
-    lease with its renewals. If both are those of the last grant, the holder has missed no write in
-    between."""
+    than it asked for. ``grantor_run`` changes when the grantor restarts. ``generation`` stays the
+    same for a lease and all its renewals. If both numbers are the same as in the last grant, the
+    holder has missed no write since then."""
 
     run: int
     number: int
@@ -67,8 +67,8 @@ class RefusalReason(IntEnum):
     SWITCHED_OFF = 0
     """It has the setting ``read_lease=0``."""
     SHORT_TIMEOUT = 1
-    """Its ``request_timeout`` is less than twice its ``read_lease``, so a write could not outwait
-    the lease of a dead holder."""
+    """Its ``request_timeout`` is less than twice its ``read_lease``, so a write could time out
+    while it waits for the lease of a dead holder to expire."""
     SLOW_HOLDER = 2
     """Its writes have lately had to wait for this holder."""
 
@@ -84,7 +84,8 @@ class LeaseRefused(NamedTuple):
 
 @message(89)
 class LeaseReturned(NamedTuple):
-    """The sender uses no lease any more that it has asked for up to this ``number``."""
+    """The holder gives up every lease that it has asked for in its requests up to this
+    ``number``."""
 
     run: int
     number: int
@@ -92,8 +93,8 @@ class LeaseReturned(NamedTuple):
 
 @message(90)
 class DropCopies(NamedTuple):
-    """Drop the copies of these keys, unless the records match the digests; without keys, drop all
-    copies. Answered by ``CopiesDropped``."""
+    """Tells a holder to drop its copy of each of these keys, unless its record matches the digest.
+    If ``keys`` is empty, it drops all its copies. Answered by ``CopiesDropped``."""
 
     id: int
     keys: RowKeys
@@ -109,8 +110,9 @@ class CopiesDropped(NamedTuple):
 
 @message(103, Trait.TO_REPLICA)
 class Invalidate(NamedTuple):
-    """From a former owner: a quorum has stored these records.
-    Answered by ``Replicated`` when no holder of the receiver's leases can show an older one."""
+    """A former owner of these keys reports that a quorum has stored these records. Answered by
+    ``Replicated`` once no member that holds a lease from the receiver can return an older record of
+    these keys."""
 
     id: int
     version: int
@@ -154,12 +156,12 @@ class StoreSummary(NamedTuple):
     """The answer to ``AskSummary``. Each list has one item for each partition of the question.
 
     Attributes:
-        branches: the hashes of the branches of its Merkle tree, concatenated; empty if the owner
-            has no tree, or its copy cannot be trusted now.
+        branches: the hashes of the branches of the partition's Merkle tree, concatenated; empty if
+            the owner has no tree, or its copy cannot be trusted now.
         busy: a bit for each branch whose hash proves nothing, because a key of it is changing.
         decided: a bit for each branch whose atomic values the owner knows to be chosen by Paxos.
         ballots: the Paxos ballot that the owner has promised; empty for none.
-        promised: how firmly, as a ``Promised``.
+        promised: how firmly that ballot is promised, as a ``Promised``.
     """
 
     id: int
@@ -172,9 +174,10 @@ class StoreSummary(NamedTuple):
 
 @message(121)
 class TakeBallots(NamedTuple):
-    """From a holder that has found the owners' promises to differ, to the Paxos proposer of these
-    partitions: make all owners promise one ballot of yours. ``ballots`` has, for each partition,
-    the highest that some owner has promised."""
+    """A holder sends this if it finds that the owners of these partitions have promised different
+    Paxos ballots. It asks the partitions' proposer to make all owners promise one ballot of that
+    proposer. ``ballots`` has, for each partition, the highest ballot that some owner has
+    promised."""
 
     epoch: int
     partitions: list[int]
@@ -183,8 +186,8 @@ class TakeBallots(NamedTuple):
 
 @message(122)
 class PromiseBallots(NamedTuple):
-    """From that proposer to the other owners: promise these ballots, one for each partition. It is
-    a Paxos Prepare without a key, and is not answered."""
+    """After a ``TakeBallots``, the proposer asks the other owners to promise these ballots, one for
+    each partition. It is a Paxos Prepare without a key, and is not answered."""
 
     epoch: int
     partitions: list[int]

@@ -1,7 +1,8 @@
 """The messages between regions.
 
 A write crosses to another region only once, as a *relay*: one owner there stores it, and passes it
-on to the others. Each of them answers the coordinator itself.
+on to the other owners in that region. Each of these owners sends its answer directly to the
+coordinator.
 """
 
 from __future__ import annotations
@@ -21,9 +22,10 @@ Onward: TypeAlias = Annotated[list[MemberId], Bounds(most=2 * limits.REPLICAS_MA
 @message(138, Trait.TIMED | Trait.BY_KEYS)
 class Relay(NamedTuple):
     """A write of ordinary keys (``Replicate``) by the member ``coordinator``, which gets the
-    answer. The receiver stores the records, and passes them on to the owners ``onward``. If it
-    ``is_regional``, reads at ``QUORUM`` need not see the write, so its acknowledgement waits for no
-    leased or borrowed copy."""
+    answer. The receiver stores the records, and passes them on to the owners ``onward``. If
+    ``is_regional`` is set, reads at ``QUORUM`` need not see the write. The write is then
+    acknowledged without waiting for the processes that cache the key under a read lease or a
+    loan."""
 
     id: int
     version: int

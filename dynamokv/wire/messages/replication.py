@@ -20,17 +20,18 @@ class Purpose(IntEnum):
     """Why records are sent to an owner, or fetched from it. Append only."""
 
     CALL = 1
-    """The sender relies on the answer: for a quorum, to drop a hint, or to delete rows whose
-    tombstones it has missed."""
+    """The sender relies on the answer. It counts the answer towards a quorum, or drops a hint
+    because of it, or deletes rows whose tombstones it has missed."""
     REPAIR = 2
     """Anti-entropy or read repair. A member serves it even if it is full, or is in doubt (may have
     lost writes)."""
     REGIONAL = 3
-    """As ``CALL``, for a write that reads at ``QUORUM`` need not see. So its acknowledgement waits
-    for no leased or borrowed copy, which may be in another region."""
+    """As ``CALL``, for a write that need not be visible to ``QUORUM`` reads. So the write is
+    acknowledged without waiting for the processes that cache the key under a read lease or a loan,
+    which may be in another region."""
     EXPIRY = 4
-    """As ``CALL``, for a write that keeps or extends an expiry. The owner reports its copy in
-    ``Siblings`` if that has a version with another expiry."""
+    """As ``CALL``, for a write that keeps or extends an expiry. If the owner's record has a version
+    with another expiry, the owner returns that record in a ``Siblings`` answer."""
 
 
 CALL: Final = Purpose.CALL
@@ -45,7 +46,7 @@ EXPIRY: Final = Purpose.EXPIRY
 @message(1, Trait.TO_REPLICA | Trait.WRITE)
 class Replicate(NamedTuple):
     """Merge these records into the store; answered by ``Replicated`` or ``Siblings`` when they are
-    durable. ``id`` 0: no answer."""
+    durable. A request with the ``id`` 0 is not answered."""
 
     id: int
     version: int
@@ -65,10 +66,12 @@ class Replicated(NamedTuple):
 @message(42, Trait.REPLICA_ANSWER)
 class Siblings(NamedTuple):
     """The records are durable, but for some keys the replica also has concurrent versions, which
-    the records do not replace. For these keys, ``contexts`` has the context of all that the replica
-    holds of the key; ``b""`` for the others. For an increment that may have the wrong expiry, it
-    has the counter's whole record. For the purpose ``EXPIRY``, it has the record that the replica
-    had before."""
+    the records do not replace. ``contexts`` has one item for each key of the request. That item is
+    ``b""`` if there is nothing to report, and otherwise the context of all versions that the
+    replica holds. In two cases, the item is a whole record instead:
+
+    - For an increment that may have the wrong expiry, it is the counter's record.
+    - For a write with the purpose ``EXPIRY``, it is the record that the replica had before."""
 
     id: int
     contexts: list[bytes]
@@ -109,13 +112,15 @@ class RefusedReason(IntEnum):
     STORAGE = 1
     """Its store is full or cannot be read or written, or a record is damaged."""
     CLOCK_DRIFT = 2
-    """A record's time is too far ahead of its clock."""
+    """A record's timestamp is too far ahead of the replica's clock."""
     NOT_READY = 3
-    """It cannot serve this now: for example, it starts, stops, or is in doubt."""
+    """The replica cannot serve this now: for example, it is starting or stopping, or may have lost
+    writes."""
     EXPIRED = 4
     """The request's budget was spent before its turn came."""
     OUTDATED = 5
-    """A version is older than the horizon, so it may have been deleted and collected."""
+    """A version is older than the *horizon*, the time below which tombstones may be dropped. So the
+    version may have been deleted, and storing it could bring it back."""
     DIFFERS = 7
     """A ``PrepareAll`` or ``AcceptAll`` does not match what the replica has promised or stored."""
 
@@ -133,8 +138,8 @@ class Refused(NamedTuple):
 
     @classmethod
     def closing(cls, id: int) -> Refused:
-        """The refusal by a member that stops. With the id 0 it concerns no request: the member says
-        so before it is asked."""
+        """The refusal by a member that stops. With the id 0, it answers no request, but announces
+        the stop in advance."""
         return cls(id, RefusedReason.NOT_READY, CLOSING, Cause.CLOSING)
 
 
@@ -145,7 +150,7 @@ CLOSING: Final = "closing"
 @message(7)
 class Refresh(NamedTuple):
     """The request was refused, because its sender's topology is outdated for its keys. The sender
-    has to fetch a newer one; ``epoch`` is that of the refusing member's."""
+    has to fetch a newer one; ``epoch`` is the epoch of the refusing member's topology."""
 
     id: int
     epoch: int
@@ -163,8 +168,9 @@ class Stamp(NamedTuple):
 @message(34, Trait.TO_REPLICA | Trait.WRITE)
 class Hint(NamedTuple):
     """Store these records as hints for the unreachable member ``target``; answered by
-    ``Replicated`` when they are durable. If the target is the receiver, they are hints that another
-    region delivers: it merges them as repair."""
+    ``Replicated`` when they are durable. If ``target`` is the receiver itself, the records are
+    hints that a member of another region has kept for it. The receiver then merges them into its
+    store, as it does with repairs."""
 
     id: int
     version: int
@@ -177,7 +183,8 @@ class Hint(NamedTuple):
 @message(147, Trait.TO_REPLICA | Trait.WRITE)
 class Renewal(NamedTuple):
     """A ``Hint`` of records whose expiry is extended. Their versions may be of any age, because an
-    owner has found them alive at the hybrid time ``read_at``."""
+    owner has seen at ``read_at`` that they were not deleted. So the receiver counts the age of the
+    hint from ``read_at``, which is a time of the hybrid clock."""
 
     id: int
     version: int

@@ -20,18 +20,19 @@ from dynamokv.wire.fields import Bulk, RowKeys
 class RoundStep(IntEnum):
     """The step that a ``Round`` requests.
 
-    - ``SETTLE``, to all members: create no write below the time. Report the partitions without
-      hints that equal the driver's, or that the member does not own.
+    - ``SETTLE``, to all members: promise to create no write below the round's time. Report each
+      partition for which you hold no hints, and whose Merkle root equals the driver's. For a
+      partition that you do not own, only the hints count.
     - ``CONFIRM``, to owners: refuse older writes from now on, and report the partitions that still
       equal the driver's.
-    - ``ADOPT``, to all members: store the time as horizon of the partitions that the member owns.
-      Answer when its earlier reads have ended.
+    - ``ADOPT``, to all members: store the round's time as the horizon of the partitions that you
+      own. Answer when your earlier reads have ended.
     - ``COLLECT``, to owners: all owners have the horizon, so rows that are dead below it may be
       deleted.
     - ``ABANDON``, to owners: the round has failed.
-    - ``HOLD``, to an owner: report whether its horizon is still at least this high. This is no
-      step of a round: a member that has missed a collection asks it, before it deletes the old
-      versions that this owner lacks.
+    - ``HOLD``, to an owner: report whether your horizon is still at least this time. This step is
+      not part of a round. A member that has missed a collection of tombstones sends it to an owner,
+      before the member deletes its own old versions that this owner lacks.
     """
 
     SETTLE = 1
@@ -61,10 +62,10 @@ class BusyRound(NamedTuple):
     """A ``Round`` for partitions that are written all the time, so that their owners never have
     equal roots (``repair.tombstone_gc.busy_round``).
 
-    ``SETTLE`` compares nothing: the owners begin to note which keys change. In ``CONFIRM``,
-    ``keys`` are the *busy* keys, those that changed on the driver around that moment. ``roots`` are
-    the driver's roots from when its notes began, in which a busy key counts only with its writes
-    below ``time``.
+    In the step ``SETTLE``, nothing is compared: the owners only begin to note which keys change. In
+    the step ``CONFIRM``, ``keys`` are the *busy* keys, which changed on the driver around the time
+    when the owners began their notes. ``roots`` are the Merkle roots that the driver had when it
+    began its own notes. In these roots, a busy key counts only with its writes below ``time``.
     """
 
     id: int
@@ -78,7 +79,7 @@ class BusyRound(NamedTuple):
 
 @message(36)
 class Agreed(NamedTuple):
-    """The step is done for these partitions, durably."""
+    """Answers a round's request: the sender has done the step for these partitions, durably."""
 
     id: int
     partitions: list[int]

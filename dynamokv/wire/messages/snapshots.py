@@ -50,7 +50,8 @@ class SnapshotStep(IntEnum):
     """The next atomic rows of the ``listed`` partitions, from the key ``start`` on, without their
     values. A page may be empty. The next begins at ``following``, which is empty after the last."""
     RECORDS = 6
-    """The records of the first of these ``keys``, at least one. That of a missing row is empty."""
+    """The records of ``keys``. The answer may cover only the first few keys, but covers at least
+    one. The record of a missing row is empty."""
 
 
 class SnapshotLoss(IntEnum):
@@ -61,7 +62,8 @@ class SnapshotLoss(IntEnum):
     """The member does not know the id: it has restarted, or the snapshot has ended."""
     PAUSE_RAN_OUT = 2
     ABANDONED = 3
-    """It was not asked for ``IDLE_SECONDS``, or had to make way for later snapshots."""
+    """The snapshot has had no request during ``IDLE_SECONDS``, or had to make way for later
+    snapshots."""
     UNFIT = 4
     """The member may lack writes, has damaged rows, or has just started or is closing."""
     RANGE_CHANGED = 5
@@ -96,7 +98,7 @@ class SnapshotRequest(NamedTuple):
 
     @property
     def names(self) -> tuple[bytes, ...]:
-        """It counts as the use of no key."""
+        """Empty, because this request must not count as the use of a key."""
         return ()
 
     def validate(self) -> None:

@@ -9,9 +9,10 @@ from dynamokv.wire.fields import MemberId
 
 @message(96)
 class StopNotice(NamedTuple):
-    """The sender is about to stop. ``for_good``: it will not return with its disk. ``is_urgent``:
-    there is no time to keep the number of copies. ``is_guess``: perhaps only a worker ends, and its
-    host runs a member again in a moment."""
+    """The sender is about to stop. If ``for_good`` is set, it will not return with its disk. If
+    ``is_urgent`` is set, too little of its grace period is left to keep up the number of copies. If
+    ``is_guess`` is set, perhaps only a worker process ends, and the same host will run a member
+    again in a moment."""
 
     for_good: bool
     is_urgent: bool
@@ -53,8 +54,8 @@ class GivenUp(NamedTuple):
 
 @message(166)
 class QuorumThen(NamedTuple):
-    """Follows an ``Absence``: each write that ``member`` has acknowledged was held by at least
-    ``holders`` members, the write quorum when it went away."""
+    """Follows an ``Absence``. ``holders`` is the size that a write quorum had when ``member`` went
+    away. So each write that this member has acknowledged was held by at least that many members."""
 
     member: MemberId
     holders: int

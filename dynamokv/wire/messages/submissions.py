@@ -23,8 +23,9 @@ _TO_COORDINATOR: Final = Trait.TAKES_CREDIT | Trait.ANSWERED_AT_CLOSE | Trait.HA
 @message(135, _TO_COORDINATOR | Trait.TIMED | Trait.BY_NAMES)
 class Submit(NamedTuple):
     """From an owner to the coordinator: an ``AtomicRequest``, or an ``AtomicBatch`` of several
-    calls. ``calls`` has the encoded call for each name. It is answered like these, or by a
-    ``SubmittedAccept`` and a ``Replicated`` of each owner."""
+    calls. ``calls`` has the encoded call for each name. The submitter gets either the usual answer
+    to such a request, or a ``SubmittedAccept`` from the coordinator and a ``Replicated`` from each
+    other owner."""
 
     id: int
     version: int
@@ -39,7 +40,8 @@ class SubmittedAccept(NamedTuple):
     with this id. Each owner sends its answer to ``caller``, the sender of that ``Submit``.
 
     ``ballots``, ``keys`` and ``records`` are the proposal. ``outcomes`` has the encoded result of
-    each call, without a content that the caller has sent itself (``brief``)."""
+    each call, but leaves out a value that the caller already knows because it has written that
+    value (see ``brief``)."""
 
     id: int
     version: int
@@ -72,7 +74,8 @@ def accept_of(proposal: SubmittedAccept) -> atomic.Accept | atomic.AcceptAll:
 
 
 def brief(call: AtomicRequest, outcome: tuple[bool, int, bytes, int]) -> bytes:
-    """The outcome of a call in a ``SubmittedAccept``."""
+    """Encode the outcome of a call for a ``SubmittedAccept``. If the call has written its own
+    content, that content is left out, because the caller has it already."""
     applied, version, content, expires_ms = outcome
     is_known = applied and call.action == atomic.WRITE and content == call.content
     return atomic.encode_outcome(applied, version, b"" if is_known else content, expires_ms)

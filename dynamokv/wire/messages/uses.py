@@ -22,10 +22,12 @@ STAMP_MASK: Final = (1 << 8 * STAMP_BYTES) - 1
 repeat after 49 days."""
 
 COUNT_MASK: Final = 15
-"""In the read table, the four lowest bits of a stamp count reads: one for each 16 ms at most."""
+"""The read table is a process's cache of records. In its stamps, the four lowest bits count reads
+instead of milliseconds. At most one read is counted in each 16 ms."""
 
 UNUSED_MS: Final = STAMP_MASK - 3_600_000
-"""The age of a key that was not read. Greater ages come from a clock that was set back."""
+"""The age that is reported for a key that was never read. A greater age can only result from a
+clock that was set back, so ``age_of`` reports it as 0."""
 
 
 @message(94)
@@ -59,7 +61,7 @@ def counted(stamp: int, wall_ms: int) -> int:
 
 
 def slot_of(name: bytes, slots: int) -> int:
-    """Where an array of this length has the stamp of a key."""
+    """The index of a key's stamp in an array of ``slots`` stamps."""
     return xxh3_64_intdigest(name) % slots
 
 

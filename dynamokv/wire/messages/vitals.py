@@ -19,8 +19,8 @@ class Vitals(NamedTuple):
 
 @message(99)
 class ClockLead(NamedTuple):
-    """Answers ``Vitals``: how far its ``time_ms`` is ahead of the answering member's clock; 0 if
-    that member would accept a write with this timestamp."""
+    """Answers ``Vitals``. ``ahead_ms`` says how far the ``time_ms`` of that message is ahead of the
+    answering member's clock; 0 if that member would accept a write with this timestamp."""
 
     ahead_ms: int
 

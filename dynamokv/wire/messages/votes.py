@@ -37,8 +37,8 @@ class RingAccept(NamedTuple):
 
 @message(50)
 class RingPromise(NamedTuple):
-    """Answers ``RingPrepare``, with the value that this voter accepted last: ``accepted`` is its
-    ballot, or ``NO_BALLOT``."""
+    """Answers ``RingPrepare``. ``value`` is the value that this voter accepted last, and
+    ``accepted`` is the ballot under which it did so; ``NO_BALLOT`` if it has accepted none."""
 
     epoch: int
     ballot: Label
@@ -57,8 +57,8 @@ class RingAccepted(NamedTuple):
 @message(52)
 class Outvoted(NamedTuple):
     """Refuses a request: the voter has ``promised`` a higher ballot. If a proposer's attempt ends
-    with this, it tries again with a ballot above that. Its value may have been chosen
-    nevertheless."""
+    with this, the proposer tries again with a ballot above ``promised``. The value of the refused
+    attempt may have been chosen nevertheless."""
 
     epoch: int
     ballot: Label
