@@ -1,12 +1,16 @@
-"""Encryption and authentication by CurveZMQ (rfc.zeromq.org/spec/26): the keys of sockets, the
-handler that admits them, and the socket that checks them.
+"""Encryption and authentication by CurveZMQ (rfc.zeromq.org/spec/26).
+
+``Guard`` gives the listening socket its keys. ``KeyHandler`` decides whether a peer's public key
+may connect, and ``CheckedRouter`` checks the sender's key again for each frame. A *route* is
+libzmq's name for an incoming connection.
 
 Rules:
     - libzmq asks the handler of its context about each key that connects (ZAP, spec/27). Without a
       handler it would admit every key. So the handler is there before the socket listens, and
       ``ZAP_ENFORCE_DOMAIN`` makes libzmq refuse all keys while it is missing.
-    - The key of each single frame is checked as well. A connection that no handler admitted has no
-      key, and a revoked key stops working although its connection is still open.
+    - The sender's key is also checked for each frame. That drops the frames of a connection that no
+      handler has admitted, because they carry no key. It also shuts out a revoked key whose
+      connection is still open.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ from dynamokv.util.logs import get_logger
 log = get_logger("dynamokv.transport")
 
 CLIENTS_MAX: Final = 10_000
-"""Connections whose keys are remembered."""
+"""The most client connections whose keys are remembered. Beyond that, the oldest is forgotten."""
 
 ADDRESSES_LOGGED_MAX: Final = 1000
 """The log names each refused address once, and at most this many addresses."""
@@ -44,7 +48,8 @@ class Guard:
         self._router: CheckedRouter | None = None
 
     def prepare(self, socket: zmq.Socket[bytes]) -> None:
-        """Set the keys of a socket that is going to listen, with a handler that admits others."""
+        """Give this process's keys to a socket that is going to listen, and start the handler that
+        checks the keys of peers."""
         if self._handler is None:
             asked = self._transport.new_socket(zmq.ROUTER)
             self._handler = KeyHandler(self._transport.loop, asked, self._keyring)
@@ -55,12 +60,13 @@ class Guard:
             socket.setsockopt(zmq.ZAP_ENFORCE_DOMAIN, 1)
 
     def router(self, socket: zmq.Socket[bytes]) -> CheckedRouter:
-        """The listening socket."""
+        """Wrap the listening socket in a ``CheckedRouter``, and return that."""
         self._router = CheckedRouter(self._transport, socket, self._keyring)
         return self._router
 
     def client_of(self, route: bytes) -> bytes:
-        """What the client of this connection is known by: its key, if it has one of its own."""
+        """The identity of the client behind an incoming connection: its key if it has a client key,
+        and otherwise the route."""
         return route if self._router is None else self._router.clients.get(route, route)
 
     @property
@@ -128,7 +134,7 @@ class CheckedRouter(Router):
 
     Attributes:
         refused: number of dropped frames.
-        clients: by route, the keys of the last clients that had one of their own.
+        clients: the client key of each recent connection that has used one, by its route.
     """
 
     _receive = staticmethod(nonblocking.receive_with_user)

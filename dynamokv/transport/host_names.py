@@ -1,14 +1,15 @@
-"""DNS look-ups beside the event loop: host names to IP addresses.
+"""DNS look-ups, which turn host names into IP addresses without blocking the event loop.
 
-libzmq would query the name server itself: in its only I/O thread, at every reconnect, and for the
-first address only. While a name server is silent, that thread answers no heartbeat, and healthy
-links break. So libzmq only gets IP addresses, never a name.
+If it were given a name, libzmq would query the name server in its only I/O thread, at every
+reconnect, and would use only the first address. While a name server is silent, that thread answers
+no heartbeat, and healthy links break. So libzmq only gets IP addresses, never a name.
 
 Rules:
-    - Each look-up has a thread of its own, never one of asyncio's pool. ``asyncio.run`` of the
-      application would wait for the pool as long as the name server is silent. Closing waits for no
-      look-up.
-    - One look-up runs for each name, and ``LOOKUPS_MAX`` for all names. The others wait.
+    - Each look-up has a thread of its own, never one of asyncio's pool. At its end, the
+      application's ``asyncio.run`` would wait for that pool as long as the name server is silent.
+      Closing the transport waits for no look-up.
+    - At most one look-up of each name runs at a time, and at most ``LOOKUPS_MAX`` in total. Further
+      look-ups wait in a queue.
     - The last known addresses are kept until the name server returns others.
 """
 
@@ -40,7 +41,8 @@ def look_up(host: str) -> list[str]:
     except socket.gaierror:
         if not host.endswith("."):
             raise
-        # The final dot marks a complete name for name servers. /etc/hosts has none.
+        # The final dot marks a complete name for name servers. The names in /etc/hosts have no
+        # final dot, so try again without it.
         found = socket.getaddrinfo(host.rstrip("."), None, type=socket.SOCK_STREAM)
     return [str(ip) for *_, (ip, *_) in found]
 

@@ -8,10 +8,12 @@ Rules:
     - A line is used by one thread at a time, which borrows it. Taking and returning are single
       operations of a ``deque``, and need no lock, so a signal handler may interrupt them.
     - A line closes when its last reference is dropped. An interrupt at any moment leaks nothing.
-    - A line never reconnects, or its user would wait for an answer that is lost.
+    - A line never reconnects. If it did, the borrowing thread would not notice the break, and would
+      wait for an answer that is lost.
     - When a link breaks, or changes its address or keys, the lines beside it are not lent again.
-    - Lines are opened by a timer, after a thread has found none. So an asyncio client and a short
-      script have none, and a member that refuses them is not asked at each call.
+    - Lines are opened by a timer, and only after a thread has found no idle line. So an asyncio
+      client and a short script open no lines, and a member that refuses new connections is not
+      asked again at each call.
 """
 
 from __future__ import annotations
@@ -42,19 +44,20 @@ if TYPE_CHECKING:
     from dynamokv.security.keyring import Keyring
 
 LINES_PER_MEMBER: Final = 4
-"""Each costs the member a descriptor. More concurrent calls are faster through the event loop,
-where they share frames."""
+"""The most lines to one member. Each line costs that member a file descriptor. If more calls than
+this run at once, they are faster through the event loop, where they share frames."""
 
 LINES_MAX: Final = 32
 DESCRIPTOR_SHARE: Final = 1 / 8
-"""Lines of one client, and the share of the process's descriptors that they may take."""
+"""A client opens at most ``LINES_MAX`` lines, which may take at most this share of the process's
+limit of file descriptors."""
 
 IDLE_SECONDS = 60.0
 """A line that nobody has used for this long is closed, because its heartbeats cost both sides."""
 
 RETURN_SECONDS: Final = 0.25
-"""How long ``close`` waits for borrowed lines. A signal handler that closes the client has perhaps
-interrupted the borrower."""
+"""How long ``close`` waits for borrowed lines. The wait needs a limit: if a signal handler closes
+the client, it may have interrupted the very thread that has to return a line."""
 
 _BREAKS: Final = LINK_EVENTS & ~zmq.EVENT_HANDSHAKE_SUCCEEDED
 _POLLIN: Final = int(zmq.POLLIN)
@@ -91,7 +94,8 @@ class Line:
 
     @property
     def descriptors(self) -> list[int]:
-        """They signal when ``receive`` may have news."""
+        """The file descriptors that become readable when ``receive`` may have a frame, or a broken
+        connection, to report."""
         return [int(socket.getsockopt(zmq.FD)) for socket, _ in self._both]
 
     @property
@@ -117,21 +121,22 @@ class Line:
             try:
                 ready = zmq.zmq_poll(self._both, ceil(seconds * 1000))
             except OverflowError:
-                # pyzmq keeps the monotonic time in 32 bits, and freezegun sets that to a date.
-                # Without the wait, the event loop receives the answer.
+                # pyzmq keeps the monotonic time in 32 bits, which overflow when freezegun sets that
+                # clock to a calendar date. So check the sockets without waiting. If the answer has
+                # not come yet, the event loop will receive it.
                 ready = [(one, flag) for one, flag in self._both if nonblocking.readable(one)]
             if not ready:
                 return None
             first_ready, _ = ready[0]
             if first_ready is not socket:  # only the monitor has news
                 raise Broken
-            # A large frame arrives in parts. If they are not of this library, the frame is empty.
+            # A large frame arrives in parts. If the parts are malformed, return an empty frame.
             return parts.join(nonblocking.receive(socket)) or b""
         except zmq.ZMQError as error:
             raise Broken from error
 
     def close(self) -> None:
-        """Close it. Only its user may, any number of times."""
+        """Close the line. Only the thread that holds it may do so, and may do it repeatedly."""
         # Not by calling the finalizer, which does nothing once the interpreter is ending.
         _close(self._socket, self._monitor, self._origin)
         self._finalizer.detach()
@@ -270,8 +275,9 @@ class ClientTransport(ZeroMQTransport):
     """The sockets of a client: its links, and the lines beside them.
 
     Attributes:
-        pools: by the names of the working links. Any thread may look one up.
-        watches: the lines that the event loop uses.
+        pools: the pool of lines beside each working link, by the name of the link's peer. Any
+            thread may look a pool up.
+        watches: a reader for each line on which the event loop awaits an answer.
         greeting_for: returns the frame with which a line to this member begins; empty for none.
     """
 
@@ -287,8 +293,8 @@ class ClientTransport(ZeroMQTransport):
         return [line for ref in self._lines if (line := ref()) is not None and line.is_open]
 
     def report_link(self, peer: bytes, up: bool) -> None:
-        """A link calls this when it comes up or breaks. Its pool of lines begins and ends with
-        it."""
+        """Called by a link when it comes up or breaks. Its pool of lines exists only while it is
+        up."""
         if up:
             self.pools.setdefault(peer, LinePool())
         elif peer in self.pools:
@@ -304,8 +310,8 @@ class ClientTransport(ZeroMQTransport):
         super().close_sockets()
 
     def end(self) -> None:
-        """End the context. That wakes the threads that wait on lines, and waits until they have
-        closed them."""
+        """End the ZeroMQ context. That wakes the threads that wait on lines. Wait until they have
+        closed their lines, but for ``RETURN_SECONDS`` at most."""
         if not self.lines():
             super().end()
             return

@@ -41,7 +41,8 @@ RETRY_SECONDS = 0.1
 
 ATTEMPT_SECONDS = 5.0
 """If a host has several IP addresses, each has this long to connect, unless libzmq reports a
-failure before. Above the sum of libzmq's own timeouts."""
+failure before. This is longer than libzmq's timeouts for connecting and for the handshake
+together."""
 
 ROUND_SECONDS = 1.0
 """Pause after all IP addresses of a peer have failed, before the first one is tried again."""
@@ -55,11 +56,13 @@ REFUSALS_MIN = 3
 
 STALLED_SECONDS = 2.0
 """A handshake that fails after this long has timed out: a process listens there, and is busy or far
-away. The next attempt begins within the same time."""
+away. After such a timeout, the link does not count as failed for another ``STALLED_SECONDS``, which
+leaves time for libzmq's next attempt to begin."""
 
 SEEKING_SECONDS = 2.0
 SETTLED_SECONDS = 30.0
-"""Time between two look-ups of a host name: while no connection works, and while one does."""
+"""Time between two look-ups of a host name: ``SEEKING_SECONDS`` while no connection works, and
+``SETTLED_SECONDS`` while one does."""
 
 
 DESCRIPTORS = 4
@@ -79,8 +82,9 @@ class TransportListener(Protocol):
     """The owner of a transport, which gets its frames and link events."""
 
     def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
-        """A frame arrived, by the link or the route ``source``. ``is_client``: its sender has the
-        key of a client, and may not speak as a member."""
+        """A frame has arrived. ``source`` is the name of the link that it came by, or its *route*,
+        which is libzmq's name for an incoming connection. If ``is_client``, the sender has the key
+        of a client, and may not speak as a member."""
 
     def on_drained(self) -> None:
         """A socket has no more frames for now."""
@@ -117,8 +121,9 @@ def endpoint(ip: str, port: int) -> str:
 def open_monitored(
     transport: Owner, kind: int, events: int
 ) -> tuple[zmq.Socket[bytes], zmq.Socket[bytes]]:
-    """A socket and its monitor, opened with descriptors from the reserve if necessary. If this
-    raises ``zmq.ZMQError``, neither is left open."""
+    """Open a socket and its monitor. If the process has no free file descriptors, use those that
+    the transport has set aside (``reserve.py``). If this raises ``zmq.ZMQError``, neither is left
+    open."""
     transport.reserve.spend(DESCRIPTORS, transport.loop.time())
     socket = transport.new_socket(kind)
     try:
@@ -238,12 +243,12 @@ class Link:
           and from time to time while one does. In a container, a restarted peer has another IP
           address, and another process may have the old one.
         - A client first knows a member by its address, and later by its node id. Both names share
-          one link, so that the first call need not wait for another connection. Frames are reported
-          under the later name.
+          one link, so that the first call need not wait for another connection. Once the node id is
+          known, frames are reported under that name.
         - A working connection is dropped only after two look-ups in a row without its IP address,
           because a single answer of a name server may be incomplete.
-        - If the peer refuses the handshake, the link tries its other keys at once. After the last
-          one, the attempt has failed.
+        - If the peer refuses the handshake, the link tries its other keys at once. If the peer
+          refuses the last keys too, the attempt has failed.
 
     Attributes:
         names: what the transport calls the peer: its node id, its address, or both.
@@ -345,7 +350,8 @@ class Link:
         return self._all_failed and self.connection.accepted_at == inf
 
     def on_new_keys(self) -> None:
-        """Reconnect if the peer's key, or the own one, is not valid any more."""
+        """Reconnect if the connection uses a key, the peer's or this process's, that is not valid
+        any more."""
         self._forget_refusals()
         if self.connection is not None and self.connection.keys not in self.transport.keys_to_try:
             self._connect(self._ip)
@@ -376,7 +382,8 @@ class Link:
         """Start the connects and look-ups that are due."""
         if self.postponed:
             self._connect(self.postponed)
-        # A handshake with a distant peer outlasts the pause after a failure, and has a timeout.
+        # Do not move on to the next IP address during a handshake. A handshake with a distant peer
+        # may take longer than the pause between attempts, and it has a timeout of its own.
         is_shaking_hands = self.connection is not None and self.connection.accepted_at < inf
         if now >= self._next_ip_due and not is_shaking_hands:
             self._try_next_ip()
@@ -456,7 +463,9 @@ class Link:
             self._look_up_due = self.transport.loop.time() + pause
 
     def _adopt(self, ips: tuple[str, ...]) -> None:
-        """Take over the host's IP addresses, in the order in which they are to be tried."""
+        """Take over the host's IP addresses, in the order in which they are to be tried. If the
+        current address is not among them, connect to the first. A working connection is kept until
+        two look-ups in a row have lacked its address."""
         if not ips:
             return
         if set(ips) != set(self._ips):

@@ -67,8 +67,9 @@ class LinkMonitor(Watched):
         is_first = self._is_new
         self._is_new = False
         if event == zmq.EVENT_CONNECT_RETRIED and not is_first:
-            # An earlier event has reported the failure that is retried. A retry is the first event
-            # only if no socket could be opened, as without IPv6, and then counts as ``DOWN``.
+            # Ignore the retry, because an earlier event has already reported the failure. If a
+            # retry is the very first event, no socket could be opened at all, for example on a host
+            # without IPv6. Only then does the retry count as ``DOWN``.
             return
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             self._changed(LinkChange.UP)
@@ -88,11 +89,13 @@ class ConnectionMonitor(Watched):
     success is assigned to the newest connection without one, because a peer's handshake takes
     milliseconds. A connection that closes without a success has failed.
 
-    That guess may be wrong: A and B connect, and A succeeds, but the success goes to B. If B then
-    closes, it counts as failed, and its success passes to A. So the total is right in the end.
+    That guess may be wrong. Suppose that A and then B connect, and A's handshake succeeds. The
+    success is assigned to B, the newer connection. If B then closes, it counts as failed, and the
+    success passes to A. So the total is right in the end.
 
-    ``listening`` gets the descriptors of the listening sockets, ``on_accepted`` and ``on_ended``
-    those of the connections.
+    The callback ``listening`` gets the descriptor of each listening socket. The callbacks
+    ``on_accepted`` and ``on_ended`` get the descriptor of each connection when it opens and when it
+    closes.
     """
 
     def __init__(

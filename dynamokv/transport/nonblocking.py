@@ -5,18 +5,19 @@ these functions call the libzmq that pyzmq has loaded directly (``dynamokv.util.
 is not possible, they use pyzmq.
 
 Rules:
-    - Both ways have the same results and raise the same errors: ``zmq.Again`` in place of a wait,
-      and ``zmq.ZMQError`` with ``ENOTSOCK`` for a closed socket.
-    - The address of a socket is never stored. pyzmq sets it to null when the socket is closed, and
-      libzmq refuses that.
+    - Direct calls and calls through pyzmq have the same results, and raise the same errors:
+      ``zmq.Again`` in place of a wait, and ``zmq.ZMQError`` with ``ENOTSOCK`` for a closed socket.
+    - The pointer to libzmq's socket is never stored, but read from pyzmq for each call. pyzmq sets
+      it to null when the socket is closed, and libzmq safely refuses a null pointer.
     - No ``zmq_msg_t`` outlives the call that made it.
 
 ``Watched`` receives on an asyncio loop:
     - The descriptor of a ZeroMQ socket is edge-triggered and only signals that something changed.
       So the socket is drained until no message is left. The number of messages at once is bounded;
       the rest follows in the next round of the loop.
-    - libzmq is asked once for each message whether more waits, before the message is handled. A
-      later arrival signals again. Each such check costs several times as much as receiving.
+    - After a message is received, and before it is handled, libzmq is asked whether another message
+      waits. One check is enough, because a later arrival signals the descriptor again. Each check
+      costs several times as much as receiving.
     - The loop stops watching the descriptor before the socket is closed, because another file may
       get its number.
 """
@@ -42,7 +43,8 @@ _EVENTS: Final = int(zmq.EVENTS)
 _POLLIN: Final = int(zmq.POLLIN)
 
 _BACKEND: Final = getattr(sys.modules[zmq.backend.Socket.__module__], "__file__", None)
-"""pyzmq's extension module. Its symbols lead to its own libzmq, even if the process has two."""
+"""pyzmq's extension module. Functions that are looked up through it belong to pyzmq's libzmq, even
+if the process has loaded a second copy of that library."""
 
 _libzmq: Final = partial(c_function, library=_BACKEND)
 _FUNCTIONS: Final = (
@@ -140,7 +142,8 @@ class Watched:
         loop.call_soon(self.drain)
 
     def drain(self) -> None:
-        """Receive all waiting messages, up to the bound."""
+        """Receive the waiting messages. After ``DRAIN_FRAMES_MAX`` of them, leave the rest for the
+        next round of the loop."""
         if self.closed:
             return
         try:

@@ -21,22 +21,25 @@ from dynamokv import limits
 from dynamokv.transport import nonblocking
 
 PART_BYTES: Final = 64 * limits.KiB
-"""Crosses the slowest supported link, one of 6 Mbit/s, in a tenth of a second."""
+"""The size of a part. One part crosses the slowest supported link, one of 6 Mbit/s, in a tenth of a
+second."""
 
 KEPT_BYTES: Final = 8 * limits.MiB
-"""Half of the memory that the heap keeps for large frames. A value of 1 MiB is in memory some eight
-times at once: as a value, a record, a frame, its parts for each peer, and a row of the log."""
+"""The size of the block that ``keep_heap`` allocates. The heap then keeps twice this much for large
+frames. A value of 1 MiB is in memory some eight times at once: as a value, a record, a frame, its
+parts for each peer, and a row of the log."""
 
 
 @cache
 def keep_heap() -> None:
     """Make the C library keep the memory of large frames for the next ones.
 
-    By default glibc returns it after each frame, and the kernel clears every page again, which is
-    half of the cost of a large value. glibc keeps twice the largest block that was ever freed
-    (``M_TRIM_THRESHOLD`` in mallopt(3)), so one block is allocated, left untouched, and freed. With
-    other C libraries this has no effect. It is done once in a process, at its first large frame: a
-    second block would come from the heap, and glibc would clear it.
+    By default glibc returns that memory to the kernel after each frame, and the kernel clears every
+    page again, which is half of the cost of a large value. But glibc keeps free memory up to twice
+    the size of the largest block that was ever freed (``M_TRIM_THRESHOLD`` in mallopt(3)). So this
+    function allocates one large block, leaves it untouched, and frees it. With other C libraries
+    this has no effect. It is done once in a process, at its first large frame: a second block would
+    come from the heap, and glibc would clear it.
     """
     bytes(KEPT_BYTES)
 

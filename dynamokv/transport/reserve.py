@@ -1,8 +1,8 @@
 """A reserve of file descriptors for peers, for when the application has used up all others.
 
 Without a free descriptor, a member can neither accept a returning peer nor connect to it. libzmq
-retries both, and spends a whole core on the former. With a reserve the ring stays connected, and
-only the application's next file fails.
+retries both, and its retries to accept a connection use a whole CPU core. With a reserve the ring
+stays connected, and only the application's next attempt to open a file fails.
 
 Rules:
     - Descriptors are released only when a peer shows that it is running: it connects, or it sends.
@@ -23,8 +23,9 @@ from dynamokv.util.logs import get_logger
 log = get_logger("dynamokv.transport")
 
 SIZE: Final = 16
-"""Enough for three peers at a time. Each takes one descriptor to accept its connection, and four
-for a new link to it. The link that this replaces then frees its own."""
+"""The number of descriptors in the reserve, which is enough for three peers at a time. Each peer
+takes one descriptor to accept its connection, and four for a new link to it. The old link to that
+peer is then closed, which frees four again."""
 
 SPENT_SECONDS: Final = 3.0
 """Pause before the reserve refills: several of libzmq's pauses between two attempts."""

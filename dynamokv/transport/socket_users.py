@@ -1,8 +1,8 @@
-"""Peer credentials for TCP: which user of this machine has a socket on loopback.
+"""Peer credentials for TCP: finds out which user of this machine owns a socket on loopback.
 
 Linux answers by ``sock_diag(7)``. Sandboxes that forbid netlink still have the tables in ``/proc``,
-which take longer to read. Both name root for a socket that its process has closed, so a socket
-without an inode has no user here.
+which take longer to read. If a process has closed its socket, both sources name root as the owner,
+and report no inode. So this module takes a socket without an inode to have no owner.
 """
 
 from __future__ import annotations
@@ -28,11 +28,12 @@ _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
 _NLM_F_REQUEST = 1
 _ANY: Final = 0xFFFFFFFF
-"""As the states and as the cookie of a request."""
+"""The wildcard of a netlink request: it matches any TCP state, and any socket cookie."""
 
 _PORTS: Final = slice(20, 24)
 _USER_AND_INODE_AT: Final = 80
-"""Places in an answer: a ``nlmsghdr`` and an ``inet_diag_msg``."""
+"""Byte offsets in the kernel's answer, which consists of a ``nlmsghdr`` and an
+``inet_diag_msg``."""
 
 
 def is_tcp(candidate: plain_socket) -> bool:
@@ -62,8 +63,8 @@ def user_of(local: SocketAddress, remote: SocketAddress) -> int | None:
 
 
 def are_users_known() -> bool:
-    """Whether this system tells the users of sockets. Raises ``OSError`` for a lack of descriptors,
-    which must not pass for a no."""
+    """Whether this system tells the users of sockets. Raises ``OSError`` if no descriptor is free,
+    because returning False would wrongly say that the system cannot tell."""
     with closing(plain_socket()) as probe:
         try:
             probe.bind(("127.0.0.1", 0))
@@ -95,7 +96,8 @@ def _from_netlink(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...
 
 
 def _from_tables(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...] | None:
-    """The same from ``/proc``. An IPv6 socket shows an IPv4 address behind a prefix."""
+    """The user and the inode of a socket, from the tables in ``/proc/net``. An IPv4 address is
+    sought in the IPv6 table too, where it has the prefix ``::ffff:``."""
     ipv4_tables = ("tcp", b""), ("tcp6", bytes(10) + b"\xff\xff")
     for name, prefix in ipv4_tables if len(_packed(local)) == 4 else [("tcp6", b"")]:
         size = len(prefix + _packed(local))
@@ -110,7 +112,7 @@ def _from_tables(local: SocketAddress, remote: SocketAddress) -> tuple[int, ...]
 
 
 def _in_table(address: SocketAddress, prefix: bytes, size: int) -> bytes:
-    """An address as those tables write it: 127.0.0.1:7401 is ``0100007F:1CE9`` on x86."""
+    """An address as ``/proc/net/tcp`` writes it: 127.0.0.1:7401 is ``0100007F:1CE9`` on x86."""
     host = bytes(size) if address == LISTENING else prefix + _packed(address)
     words = unpack(f"={len(host) // 4}I", host)
     return b"%08X" * len(words) % words + b":%04X" % address[1]

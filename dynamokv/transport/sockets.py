@@ -23,14 +23,15 @@ noticed within two seconds. On a saturated link, a lost packet may delay traffic
 second."""
 
 SILENT_MS = 10_000
-"""Timeout of incoming connections. It is long because the peer decides about them, and the link in
-the other direction shows whether the peer is running. TCP also retransmits for no longer."""
+"""An incoming connection is closed if it is silent for this long. The timeout can be long, because
+the peer that opened the connection checks it too. This process learns whether the peer is running
+from its own outgoing link. TCP's retransmissions are limited to the same time."""
 
 RECONNECT_MS = 50
 RECONNECT_MAX_MS = 1000
 CONNECT_MS = 1500
-"""Timeout of an attempt to connect. With the operating system's own, an attempt that met a broken
-network lasts minutes, and retries ever more rarely."""
+"""Timeout of an attempt to connect. With the operating system's timeout, an attempt that met a
+broken network lasts minutes, and retries ever more rarely."""
 
 HANDSHAKE_MS = 3000
 """A connection without a handshake occupies a descriptor for no longer than this."""
@@ -38,7 +39,8 @@ HANDSHAKE_MS = 3000
 ZAP_ENDPOINT = "inproc://zeromq.zap.01"
 ZAP_DOMAIN = b"dynamokv"
 LOCAL_DOMAIN = b"local"
-"""Of local sockets, which need no keys: their files are closed to other users."""
+"""The ZAP domain of Unix sockets. They need no keys, because their files are closed to other
+users."""
 
 
 def encrypt(socket: zmq.Socket[bytes], keys: ConnectionKeys) -> None:
@@ -60,8 +62,9 @@ def configured(socket: zmq.Socket[bytes], *, has_domain: bool = True) -> zmq.Soc
     for option, value in (
         (zmq.LINGER, 0),
         (zmq.SNDHWM, limits.SEND_QUEUE_FRAMES),
-        # No limit: libzmq aborts the process when a connection with heartbeats breaks while its
-        # input waits at this mark (issues 3937 and 4767 there). Senders are bounded instead.
+        # The receive queue has no limit, because libzmq aborts the process if a connection with
+        # heartbeats breaks while that queue is full (libzmq's issues 3937 and 4767). The senders
+        # are limited instead.
         (zmq.RCVHWM, 0),
         (zmq.MAXMSGSIZE, limits.FRAME_BYTES_MAX),
         (zmq.CONNECT_TIMEOUT, CONNECT_MS),

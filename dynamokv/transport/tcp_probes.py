@@ -17,10 +17,11 @@ from dynamokv.util.addresses import is_loopback
 
 _GREETING: Final = b"\xff" + bytes(7) + b"\x01\x7f\x03"
 """The beginning of a greeting (rfc.zeromq.org/spec/23): signature and version. The peer answers
-with a complete one. After a mechanism that it does not have, it would only close the connection."""
+with its complete greeting. The mechanism is left out, because a peer that uses another mechanism
+would close the connection without answering."""
 
 _WITHOUT_KEYS: Final = b"\x01NULL" + bytes(48)
-"""The rest of that greeting."""
+"""The rest of the greeting, for a process without keys."""
 
 _ANSWER_BYTES: Final = 64
 _MECHANISM: Final = slice(12, 32)
@@ -29,8 +30,8 @@ GREETING_SECONDS: Final = 1.0
 
 
 async def why_refused(peers: list[tuple[str, int]], *, has_keys: bool) -> str:
-    """Why the peers refuse the keys of this process; empty if one does not, or if none can be
-    asked."""
+    """An error text that explains why one of these peers refuses this process; empty if no reason
+    is found for any of them."""
     for ip, port in peers:
         mechanism = await mechanism_of(ip, port)
         if mechanism == "CURVE" and not has_keys:
@@ -71,7 +72,8 @@ async def _refuses_this_user(ip: str, port: int) -> bool:
 
 
 async def mechanism_of(ip: str, port: int) -> str:
-    """How a peer authenticates its own peers; empty if it does not say."""
+    """The security mechanism that a peer names in its greeting, such as "CURVE"; empty if it does
+    not say."""
     with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
         async with asyncio.timeout(GREETING_SECONDS):
             reader, writer = await asyncio.open_connection(ip, port)

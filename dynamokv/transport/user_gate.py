@@ -8,13 +8,15 @@ connection it is about, so the gate cannot answer no. But the socket's monitor h
 the descriptor of each accepted connection, so the gate can shut down the unwanted ones itself.
 
 Rules:
-    - At a question, each connection that is not known to be of an admitted user is shut down.
-    - The answer is always yes, but it waits until libzmq has dropped all those connections. So it
-      reaches only admitted users, and their frames need no check.
+    - When a question arrives, the gate shuts down each connection that is not known to belong to an
+      admitted user.
+    - The answer is always yes, but it waits until libzmq has dropped all those connections. So the
+      yes reaches only admitted users, and their frames need no check.
     - libzmq may close a descriptor at any time, and another file may get its number. So a duplicate
       of the descriptor is examined, and only a connection to this port is shut down.
-    - The transport's outgoing sockets must not ask, and so have no ZAP domain. Such a socket
-      reconnects within its libzmq session, where a late answer would meet the next handshake.
+    - The transport's outgoing sockets have no ZAP domain, so that they ask no questions. Such a
+      socket keeps its libzmq session when it reconnects, so a late answer to a question would be
+      taken for a part of its next handshake.
 """
 
 from __future__ import annotations
@@ -39,8 +41,8 @@ log = get_logger("dynamokv.transport")
 
 
 class UserGate(Watched):
-    """Admits these ``users``, and the present user of this process. It must exist before the port
-    listens, and ``watch`` it before the loop goes on.
+    """Admits these ``users``, and the present user of this process. Create the gate before the
+    socket listens, and call ``watch`` before control returns to the event loop.
 
     ``asked`` is the socket on which libzmq asks its questions. The base class reads that on the
     event loop, as ``socket``, and calls ``handle`` for each question.
@@ -92,8 +94,8 @@ class UserGate(Watched):
         self.check_after_send()  # a send may consume the signal that another question has arrived
 
     def _admit_or_cut(self, descriptor: int) -> bool:
-        """Shut a connection down unless its user is admitted. Returns whether it is admitted. One
-        that cannot be examined ends at its handshake's timeout."""
+        """Shut a connection down unless its user is admitted. Returns whether it is admitted. A
+        connection that cannot be examined is left alone, and ends when its handshake times out."""
         # With this flag, Python applies no default timeout to what may be the application's socket.
         kind = _socket.SOCK_STREAM | _socket.SOCK_NONBLOCK
         with suppress(OSError):

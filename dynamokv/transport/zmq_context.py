@@ -1,17 +1,17 @@
-"""Safe start of a ZeroMQ context and safe bind, where libzmq would abort the process if a resource
-is missing.
+"""Starts a ZeroMQ context, and binds a socket, without the risk that libzmq aborts the process
+because a resource is missing.
 
 libzmq 4.3 calls ``abort`` when it gets no descriptor, thread or memory at the start of a context
-(``epoll.cpp``, ``thread.cpp``), and no descriptor at a bind (``ip_resolver.cpp``). Everywhere else,
-except for memory, it returns an error or retries. So this module first acquires what these two
-calls need, by means that can fail.
+(``epoll.cpp``, ``thread.cpp``), and no descriptor at a bind (``ip_resolver.cpp``). In other calls,
+it aborts only for lack of memory, and otherwise returns an error or retries. So this module first
+acquires what these two calls need, in a way that raises an exception if something is missing.
 
 Rules:
     - Placeholder descriptors are held, and closed right before the call that needs free ones. No
       other Python thread can run in between and take them, because the GIL is kept: ``PyDLL`` does
       not release it, nor does pyzmq in these calls, and no byte code runs between them. Only
       threads that are inside a system call, and threads of C libraries, can still take one.
-      ``SPARE`` is for them, and for Python without a GIL.
+      So ``SPARE`` further descriptors are freed, for such threads and for a Python without a GIL.
     - For threads and memory, the check only shows that they were available a moment before.
 """
 
@@ -45,10 +45,12 @@ SPARE: Final = 8
 """Descriptors that are held beyond the needed ones, for threads that run without the GIL."""
 
 SOCKET_DESCRIPTORS: Final = 5
-"""For the first socket of a context: its own, and two for each thread of the context."""
+"""The descriptors that the first socket of a context needs: one for itself, and two for each thread
+of the context."""
 
 BIND_DESCRIPTORS: Final = 2
-"""The listening socket, and a temporary one that reads the network interfaces."""
+"""The descriptors that a bind needs: one for the listening socket, and a temporary one that reads
+the network interfaces."""
 
 THREADS: Final = 2
 """Threads of a context: one does the I/O, the other closes sockets."""
@@ -57,8 +59,8 @@ THREAD_SECONDS: Final = 5.0
 """Time for an idle test thread to end on a busy machine."""
 
 MEMORY_BYTES: Final = 16 * MiB
-"""Tested in addition to the thread stacks. A context takes less than one MiB; the rest is for what
-the application allocates meanwhile."""
+"""The memory that must be available for a context, in addition to the stacks of its threads. A
+context takes less than one MiB; the rest is for what the application allocates meanwhile."""
 
 
 def start_context(sockets_max: int) -> zmq.Context[zmq.Socket[bytes]]:
@@ -97,7 +99,8 @@ def _call_with(descriptors: int, call: Callable[[], Any]) -> Any:
         found = len(taken)
         resources.give_back(taken)
         raise resources.too_few(needed, found)
-    # One loop in C over calls into C: between byte codes, another thread could have its turn.
+    # ``map`` closes the placeholders and makes the call, all in C. In a Python loop, another thread
+    # could run between two steps, and take the freed descriptors.
     closes: list[Callable[[], Any]] = [partial(_close, descriptor) for descriptor in taken]
     return [*map(operator.call, [*closes, call])][-1]
 
@@ -130,8 +133,9 @@ def _try_threads_and_memory() -> None:
         for _ in range(THREADS):
             over = allocate_lock()
             over.acquire()
-            # Each thread ends at once, but only after this one has released the GIL by waiting, so
-            # all of them exist together. ``threading`` would wait for each thread to start.
+            # A new thread needs the GIL to end, and gets it only when the calling thread waits. So
+            # all the new threads exist at the same time. ``threading`` is not used, because it
+            # would wait for each thread to start.
             start_new_thread(over.release, ())
             started.append(over)
         # Not from the heap, which would keep the memory.
