@@ -18,8 +18,9 @@ NodeId = NewType("NodeId", bytes)
 but never its id."""
 
 Actor = NewType("Actor", bytes)
-"""8 random bytes under which a node writes: the first half of a dot. A node that may have lost data
-takes a new one. See ``causality.vector_clock``."""
+"""The id under which a node writes: 8 random bytes. A node that may have lost data takes a new
+actor. An actor and a timestamp together identify one write, and are called a *dot*. See
+``causality.vector_clock``."""
 
 ClusterId = NewType("ClusterId", bytes)
 """16 random bytes, created by the founder of a ring."""
@@ -34,8 +35,9 @@ class Consistency(IntEnum):
     ``QUORUM`` is a majority. ``LOCAL_QUORUM`` is a majority in the caller's region, and
     ``EACH_QUORUM`` one in every region; without regions, both mean ``QUORUM``.
 
-    ``SLOPPY_QUORUM`` and ``ANY`` are ``LOCAL_QUORUM`` and ``ONE`` while a key's owners can answer.
-    If they cannot, other members stand in for them, so a read may miss earlier writes.
+    While a key's owners can answer, ``SLOPPY_QUORUM`` means ``LOCAL_QUORUM``, and ``ANY`` means
+    ``ONE``. If the owners cannot answer, other members stand in for them, so a read may miss
+    earlier writes.
 
     Calls also accept a level's name, or a number of replicas. ``docs/promises.md`` says which
     reads see which writes."""
@@ -58,7 +60,8 @@ class Consistency(IntEnum):
             return int(value)
         if isinstance(value, str) and value.upper() in cls.__members__:
             return int(cls[value.upper()])
-        # An f-string and JSON write a level as its code. No key has that many replicas.
+        # A number may also be the code of a named level, such as 254, because f-strings and JSON
+        # write a level as its code. That is unambiguous: no key has so many replicas.
         if isinstance(value, int) and not isinstance(value, bool) and 1 <= value < cls.ALL:
             return int(value)
         if isinstance(value, str) and value in map(str, range(1, cls.ALL)):
@@ -85,8 +88,9 @@ MAJORITIES: Final = REGIONAL | {int(Consistency.QUORUM)}
 """The levels that mean a majority of the owners, if these are all in the caller's region."""
 
 OVERLAPPING: Final = MAJORITIES | {int(Consistency.ALL)}
-"""The levels at which a put replaces all that a quorum has acknowledged, whichever owner
-coordinates it. At the others, only the same coordinator is sure to replace the last put."""
+"""The levels at which a put replaces every value that a quorum has acknowledged, whichever owner
+coordinates the put. At other levels, a put is sure to replace the previous put only if both have
+the same coordinator."""
 
 Level: TypeAlias = (
     Consistency

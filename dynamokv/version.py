@@ -9,4 +9,4 @@ PREVIOUS_RELEASE = "0.9.0"
 
 IS_KNOWN_PYTHON = sys.implementation.name == "cpython" and sys.hexversion < 0x03_10_0000
 """CPython up to 3.15, on which the tests run. Any other Python gets the standard library's named
-tuples and event loop, because our faster ones depend on its private parts."""
+tuples and event loop, because our faster versions of these depend on private parts of CPython."""

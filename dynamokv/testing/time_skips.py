@@ -1,21 +1,24 @@
 """Long waits in virtual time, of which only a few seconds at a time are simulated.
 
-An idle ring exchanges heartbeats, so a virtual week would take an hour. Instead, all clocks skip
-ahead together, as if every process had stalled, and each timer that is due by then fires once::
+An idle ring exchanges heartbeats, so simulating a week would take an hour of real time. Instead,
+all clocks skip ahead together, as if every process had stalled, and each timer that is due by then
+fires once::
 
     run 20 s -> skip to 80 s -> run 5 s -> skip to 340 s -> run 5 s -> ... -> skip -> run 20 s
 
 Rules:
     - A wait of up to ``SIMULATED_SECONDS_MAX`` skips nothing.
     - A skip begins when no frame is in flight. Otherwise a heartbeat would look lost.
-    - A lock whose holder has renewed it during this wait would have been renewed during a skip too,
-      because no fault begins within a wait. So it is renewed in advance, with a longer ``ttl``.
-      Other locks expire.
-    - A skip ends at most ``GROWTH`` times as far into the wait as it begins. So a lock is renewed,
-      or fails to be, before a skip could outlast it.
-    - If the setting ``remove_after`` is on, and a member is away, that whole time is simulated
-      (``exact_seconds``). To the other members, a skip looks like a stall of their own. They cannot
-      tell who was away during it, and would begin to count again after each skip.
+    - A holder cannot renew its lock during a skip. If it has renewed the lock earlier in this wait,
+      it would have kept doing so, because a test injects no fault within a wait. Such a lock is
+      therefore renewed before the skip, with a longer ``ttl``. Other locks expire.
+    - A skip ends at most ``GROWTH`` times as far into the wait as it begins. For example, a skip
+      that begins after 20 s ends at 80 s. So each holder gets to attempt its first renewal before a
+      skip could outlast its lock.
+    - If the setting ``remove_after`` is on, and a member is away, nothing is skipped until its
+      removal is due (``exact_seconds``). To the other members, a skip looks like a stall of their
+      own. They cannot tell who was away during a skip, so they would begin to measure the absence
+      anew after each one.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from dynamokv.testing.session import SimulatedSession
 
 SIMULATED_SECONDS_MAX: Final = 900.0
 """The longest wait that is simulated in full. It covers the ring's own timeouts, and takes about a
-second for each member."""
+second of real time for each member."""
 
 EDGE_SECONDS: Final = 20.0
 """Simulated before the first skip and after the last, so that members notice faults and recover."""

@@ -20,7 +20,8 @@ FREE_PORT: Final = "127.0.0.1:0"
 """The address to bind for any free port, at which only this machine reaches a member."""
 
 AUTO: Final = "auto"
-"""The host in the address of a member that finds its own (``runtime/startup/own_address.py``)."""
+"""As the host in a member's ``address`` setting, this tells the member to find out its own address
+(``runtime/startup/own_address.py``)."""
 
 EVERYWHERE: Final = frozenset({"0.0.0.0", "::", "*"})
 """Hosts to bind that stand for all addresses of a machine. Peers cannot connect to them."""
@@ -28,14 +29,16 @@ EVERYWHERE: Final = frozenset({"0.0.0.0", "::", "*"})
 LOCALHOST: Final = "localhost"
 _LOOPBACK: Final = "127.0.0.1"
 _NUMBERS: Final = r"(\d+|0x[0-9a-f]+)(\.(\d+|0x[0-9a-f]+))*"
-"""Resolvers read these as IPv4 addresses: ``0`` and ``0x0`` are 0.0.0.0."""
+"""Matches hosts that consist only of numbers. Resolvers read such a host as an IPv4 address: ``0``
+and ``0x0`` are 0.0.0.0."""
 
 _NAME: Final = r"\*|[\w-]+(\.[\w-]+)*"
 
 
 def with_port(text: str) -> str:
     """The text with the default port, if it is a host alone. An IPv6 host needs its brackets. A
-    secret in the place of an address is no host: it would be logged, and sent to a name server."""
+    ring's secret that was passed by mistake is not taken for a host, because it would then be
+    logged, and sent to a name server."""
     is_host = re.fullmatch(r"(?i)(?!dynamokv-secret-)[\w.-]*[a-z.][\w.-]*|\[.+\]", text)
     return f"{text}:{DEFAULT_PORT}" if is_host else text
 

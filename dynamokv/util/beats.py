@@ -8,7 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 _ROUNDING: Final = 1e-6
-"""A time that is this share of an interval before a beat counts as that beat."""
+"""A *beat* is a multiple of the interval. To allow for rounding errors, a time that falls short of
+a beat by this share of the interval counts as that beat."""
 
 
 def next_beat(now: float, interval: float, origin: float = 0.0) -> float:

@@ -1,7 +1,8 @@
 """Busy polling: a read that has missed the page cache is repeated for some microseconds.
 
 A fast disk delivers in less time than it takes to suspend a call and to resume it. Unlike an
-ordinary read, a poll also ends if the disk hangs. It backs off exponentially from a slower disk.
+ordinary read, a poll also ends if the disk hangs. If polls fail because the disk is slow, they are
+tried ever more rarely (exponential backoff).
 """
 
 from __future__ import annotations
@@ -13,16 +14,18 @@ from typing import Final
 from dynamokv.util.real_time import perf_counter
 
 POLL_SECONDS: Final = 0.0001
-"""The longest poll. A read may need two, for an SSTable's index and for its block. Both together
-cost less than the request that they save."""
+"""The longest poll. A read may need two, for an SSTable's index and for its block. Two polls still
+cost less than the request that would be needed without them."""
 
 BACKOFF_MISSES_MAX: Final = 255
-"""The misses between two polls of a disk that is too slow for them."""
+"""On a disk that is too slow for polling, at most this many misses of the page cache are skipped
+before a poll is tried again."""
 
 
 class _BusyPoll(threading.local):
-    """A thread polls only while it has set ``is_allowed``, which is asked before each poll. The
-    connection of a handle sets it for the duration of a local read."""
+    """The polling state of one thread. The thread polls only if ``is_allowed`` is set to a
+    function, and that function returns True. A handle's connection sets it for the duration of a
+    local read."""
 
     is_allowed: Callable[[], bool] | None = None
     _misses_to_skip = 0  # before the next poll

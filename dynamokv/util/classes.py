@@ -66,8 +66,9 @@ else:
             return tuple(self)
 
     class _Maker(type):
-        """The metaclass of ``NamedTuple``. It turns a subclass into a tuple class, with the getters
-        of the pattern of its size, and a copy of that constructor with renamed arguments."""
+        """The metaclass of ``NamedTuple``. It turns a subclass into a tuple class, by reusing the
+        code of the ``_pattern`` class with the same number of fields. The new class gets the
+        pattern's field getters, and a copy of its constructor with renamed arguments."""
 
         def __new__(cls, name, bases, namespace):
             assert "__annotate_func__" not in namespace, "see the rules of this file"
@@ -101,6 +102,7 @@ else:
 
 def constructor(cls: Callable[P, T]) -> Callable[P, T]:
     """A function that builds this named tuple, with the same checks as a call of the class, in
-    about half the time. A call of a class leaves the interpreter's loop, and packs its keywords
-    into a dict. It is meant for the messages and effects of every get and put."""
+    about half the time. Calling a class is slower because it leaves the interpreter's loop, and
+    packs the keywords into a dict. Use this function for the messages and effects that every get
+    and put creates."""
     return MethodType(cls.__new__, cls)

@@ -17,5 +17,6 @@ def in_seconds(duration: Duration) -> float:
 
 
 def saturated(seconds: float) -> float:
-    """Seconds that can be added to a time: an integer beyond all floats becomes infinite."""
+    """Return ``seconds``, or an infinity if it is an integer too large for a float. Adding such an
+    integer to a time would raise ``OverflowError``."""
     return inf if seconds > float_info.max else -inf if seconds < -float_info.max else seconds

@@ -39,7 +39,8 @@ def field_docs(cls: type) -> dict[str, str]:
 
 
 class _LazyDocstring(str):
-    """A descriptor, and a string for tools that take it from the class's ``__dict__``."""
+    """A descriptor that builds the full docstring when ``__doc__`` is read. It is also a string
+    with the class's own docstring, for tools that look into the class's ``__dict__``."""
 
     def __get__(self, instance: object, owner: type) -> str:
         entries = [

@@ -1,4 +1,4 @@
-"""Trying to lock a whole file, where another holder is an answer and not an error."""
+"""File locking that returns False, and does not raise, if somebody else holds the lock."""
 
 from __future__ import annotations
 

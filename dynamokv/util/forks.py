@@ -1,8 +1,9 @@
 """Forks: what belongs to which process, and what a child does before anything else.
 
 A forked child has a copy of every object and descriptor of its parent, but none of its threads. An
-object that must not be used by a child keeps its ``origin()``. A module whose state must not be
-inherited resets it ``in_child``.
+object that a child must not use stores the result of ``origin()``, and later checks its
+``is_inherited``. A module whose state must not be inherited registers an *action* with
+``in_child``, which resets that state.
 
 Rules:
     - No other module compares process ids or registers a fork hook.
@@ -29,9 +30,9 @@ class HomeProcess:
     """The process in which something was made.
 
     Attributes:
-        is_parent: this process is an ancestor of the caller's. It says the same as
-            ``is_inherited``, but without a system call, for the path of a get or put. It is set
-            just before the actions of a child run, which is too late for a finalizer.
+        is_parent: the code now runs in a forked descendant of this process. It says the same as
+            ``is_inherited``, but without a system call, so gets and puts use it. A finalizer must
+            use ``is_inherited``, because it may run in a child before this flag is set.
     """
 
     __slots__ = ("_pid", "is_parent")
@@ -49,7 +50,8 @@ class HomeProcess:
 _origin = HomeProcess()
 _actions: Final[list[Callable[[], object]]] = []
 _locks: Final[dict[int, RLock]] = {}
-"""By process id, because a child may inherit its parent's lock while that is held."""
+"""The lock of ``origin``, by process id. Each process needs its own, because a child may inherit
+its parent's lock in the locked state."""
 
 
 def origin() -> HomeProcess:
@@ -83,7 +85,9 @@ def before_fork(action: Callable[[], T]) -> Callable[[], T]:
 
 
 class PerProcess(Generic[T]):
-    """An object of which a forked child makes its own. Making one must start nothing."""
+    """Holds one object for each process, so that a forked child makes its own. ``make`` must not
+    start any work, because two threads may call it at once, and one of the results is then
+    discarded."""
 
     def __init__(self, make: Callable[[], T]) -> None:
         self._make = make

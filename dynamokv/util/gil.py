@@ -9,8 +9,8 @@ Rules:
       during them. A descriptor must be non-blocking, or a pipe that is known to have room. No call
       on a file is safe. Even a write to the page cache may wait for the journal, and a read with
       ``RWF_NOWAIT`` may start a read-ahead, so a stuck disk would freeze the application.
-    - Each function behaves as its namesake in ``os``, and is that namesake where Python has no
-      ``ctypes``, or no GIL.
+    - Each function behaves like the function of the same name in ``os``. If Python has no
+      ``ctypes``, or no GIL, it simply calls that function.
 """
 
 from __future__ import annotations

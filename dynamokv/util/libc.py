@@ -41,7 +41,8 @@ _NO_OFFSET: Final = -1
 
 _LINUX: Final = os.uname().release if sys.platform == "linux" else ""
 HAS_RESOLVE_CACHED = [*map(int, re.findall(r"\d+", _LINUX))] >= [5, 12]
-"""An older system is not asked, because its seccomp filter may kill for an unknown call."""
+"""Whether this is Linux 5.12 or later, which has ``RESOLVE_CACHED``. On an older system the call is
+not even tried, because a seccomp filter may kill the process for an unknown system call."""
 
 
 def memfd_create(name: str) -> int:

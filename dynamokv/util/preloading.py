@@ -1,7 +1,8 @@
 """Eager imports for a service that starts as root, and then drops its privileges.
 
 Most modules are imported at their first use, so that an application starts quickly. If only root
-can read them, that use may come too late. In that case alone, they are imported at once.
+can read their files, such an import fails once the service has dropped its privileges. So a process
+that runs as root imports them at once, if other users could not read them.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ LEFT_OUT: Final = frozenset(
 """The folders that an application imports itself, or that need an optional package."""
 
 STANDARD_MODULES: Final = ("encodings.idna", "shutil", "tomllib", "uuid", "zoneinfo")
-"""Those of the standard library that only some members and calls import."""
+"""The modules of the standard library that dynamokv imports only when it needs them."""
 
 
 def preload_if_private() -> None:

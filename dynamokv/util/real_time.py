@@ -1,8 +1,9 @@
 """Monotonic clocks and timers that keep running while a test freezes time.
 
 freezegun replaces ``time.monotonic`` and ``time.perf_counter`` in every module, and so stops
-asyncio's timers. A wait would then never end, and timeouts, heartbeats and leases are shared with
-other processes. So the package measures every duration with the clocks of this module.
+asyncio's timers. A wait would then never end. Timeouts, heartbeats and leases would also stand
+still here, while they go on in other processes. So the package measures every duration with the
+clocks of this module.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from typing import Final
 from dynamokv.util.threads import MaskedTimer
 
 _time: Final = module_from_spec(time.__spec__)
-"""A private instance of the module. A patch does not find its functions, even if this module is
-imported while time is frozen."""
+"""A private instance of the module ``time``. freezegun does not find its functions to replace them,
+even if this module is imported while time is frozen."""
 
 monotonic: Final[Callable[[], float]] = _time.monotonic
 perf_counter: Final[Callable[[], float]] = _time.perf_counter
@@ -55,7 +56,8 @@ def call_at(
     """``loop.call_at``, without the context variables of the caller, which a timer may outlive.
 
     If the loop's clock is frozen, a thread waits for the time that is left. The loop's own timer
-    would not even fire after the test, because it is set for a date.
+    would not even fire after the test, because a frozen monotonic clock shows a calendar time,
+    which is decades ahead of the real monotonic clock.
     """
     handle = loop.call_at(when, callback, context=Context())
     if type(time.monotonic) is BuiltinFunctionType or not _is_frozen(loop):

@@ -21,14 +21,14 @@ NO_DESCRIPTOR: Final = frozenset({errno.EMFILE, errno.ENFILE})
 """The descriptor limit of this process, or of the machine, is reached."""
 
 SHORTAGE: Final = NO_DESCRIPTOR | {errno.EAGAIN, errno.ENOMEM}
-"""Error numbers when a process cannot be started now, but perhaps later."""
+"""The error numbers which say that a process cannot be started now, but perhaps later."""
 
 LOOP: Final = 4
 """Descriptors of an event loop."""
 
 START: Final = 32
-"""Descriptors to join or to connect: those of an event loop, 10 for ZeroMQ, 5 for an empty store, 4
-for a first link, and some to spare."""
+"""The descriptors that a process needs to join a ring or to connect to one: those of an event loop,
+10 for ZeroMQ, 5 for an empty store, 4 for a first link, and some to spare."""
 
 TABLES_MIN: Final = 8
 TABLES_MAX: Final = 4096
@@ -43,7 +43,8 @@ _IMPORT_ERRORS: Final = {
     "cannot map zero-fill pages": errno.ENOMEM,
     **{os.strerror(number): number for number in (errno.ENOMEM, *NO_DESCRIPTOR)},
 }
-"""An import reports a shortage only in words: Python's, or those of the dynamic linker."""
+"""An import that fails for lack of memory or descriptors has no error number. This table finds the
+number from the text of Python's error, or of the dynamic linker's."""
 
 
 def table_descriptors() -> int:

@@ -3,8 +3,8 @@
 Rules:
 
 - Time is an integer of nanoseconds. It only advances from one due event to the next.
-- The seed chooses the order of events that are due at the same moment, because nothing may depend
-  on it. Without a random source they happen in the order of their creation.
+- The seed chooses the order of events that are due at the same moment, so that tests find code that
+  depends on this order. Without a random source, such events happen in the order of their creation.
 """
 
 from __future__ import annotations
@@ -66,10 +66,11 @@ class Schedule:
         self.now_ns = max(self.now_ns, end_ns)
 
     def skip(self, duration_ns: int) -> None:
-        """Move the time on without running any event. Those that are due by then are late, and
-        keep their order."""
+        """Move the time on without running any event. Events that become due meanwhile will run
+        late, but still in the order of their due times."""
         self.now_ns = now_ns = self.now_ns + duration_ns
-        # A late event gets a negative tie, the lower the earlier it was due. That keeps its order.
+        # All late events now have the same time, so their tie-breakers decide the order. Each gets
+        # its negative lateness as its tie-breaker, so the longest overdue runs first.
         self._heap[:] = [
             (max(due_ns, now_ns), tie if due_ns >= now_ns else due_ns - now_ns, sequence, action)
             for due_ns, tie, sequence, action in self._heap

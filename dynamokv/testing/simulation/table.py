@@ -13,7 +13,8 @@ from dynamokv.wire.messages.uses import COUNT_MASK, counted
 
 
 class DictTable:
-    """``ports.CopyTable`` without a bound, which reads the clock of its machine."""
+    """A read table (``ports.CopyTable``) without a size limit. It checks the end of the lease by
+    the clock of its simulated machine."""
 
     def __init__(self, clock: Clock) -> None:
         self.hits = 0
@@ -52,11 +53,13 @@ class DictTable:
         self._until = monotonic, wall_ms
 
     def note_uses(self, slots: int) -> None:
-        """From now on, let ``get`` note each use. A dict needs no number of ``slots``."""
+        """From now on, let ``get`` note each use. ``slots`` is ignored, because a dict grows as
+        needed."""
         self._uses = self._uses or {}
 
     def last_use(self, name: bytes) -> int:
-        """Return the stamp of a name, and reset its count. 0 if it was never used."""
+        """Return the stamp of a name, which holds the time of its last use and a count of its uses.
+        Then reset that count. Returns 0 if the name was never used."""
         uses = self._uses or {}
         if stamp := uses.get(name, 0):
             uses[name] = stamp & ~COUNT_MASK
