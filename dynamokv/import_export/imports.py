@@ -165,7 +165,7 @@ def import_from(
         UsageError: an argument or an entry is invalid, an export is cut off or empty, or an index
             has failed. The message gives an entry's line; all earlier entries were imported.
         BackupError: the file cannot be read.
-        TooManySiblings: the ring did not take all siblings of some keys. The rest was written.
+        TooManySiblings: keys with too many siblings were left out. All other keys were written.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
     schema = tables.schema_of(key_column, sort_column, expires_column, columns)
