@@ -419,6 +419,7 @@ class Process:
         # up to date, because it is read at the end of each round.
         if self._deadline <= self.clock.monotonic():
             self.executor.step(e.Tick())
+        self.latencies.count()  # A real process has a timer of its own for this.
 
 
 def raised(error: Exception) -> None:

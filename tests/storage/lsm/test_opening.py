@@ -17,6 +17,7 @@ from typing import Final
 import pytest
 
 import dynamokv
+from dynamokv.cli import main
 from dynamokv.errors import CorruptionError, DiskFull
 from dynamokv.storage.lsm.file_names import CURRENT, DAMAGED, RESERVE
 from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind
@@ -316,7 +317,7 @@ def tables(directory: Path) -> list[Path]:
 
 
 @pytest.mark.slow
-def test_a_member_opens_without_a_lost_table(tmp_path: Path) -> None:
+def test_a_member_opens_without_a_lost_table(tmp_path: Path, caplog) -> None:
     ids = set()
     for turn in range(3):
         with join(tmp_path) as node:
@@ -330,15 +331,19 @@ def test_a_member_opens_without_a_lost_table(tmp_path: Path) -> None:
         status = node.status()
         assert not status["healthy"]
         assert lost.name in str(status["storage"]["quarantined"])
-        with pytest.raises(dynamokv.DynamoKVError, match=lost.name):
-            node.get("key 0")
+        # The table also spans the row that would tell of earlier damage, so no key is trusted.
+        with pytest.raises(dynamokv.Unavailable, match="abandon DIRECTORY --accept-loss"):
+            node.get("key 2")
+    assert caplog.text.count("cannot build the Merkle tree") <= 1
+    # The table is put back too late to be used, and is not deleted.
+    lost.write_bytes(content)
+    assert main(["abandon", str(tmp_path), "--accept-loss"]) == 0
+    with join(tmp_path) as node:
+        ids.add(node.status()["node_id"])
+        assert (node.get("key 0"), node.get("key 2")) == (None, 2)
         node.put("key 0", "again")
         assert node.get("key 0") == "again"
     assert len(ids) == 1
-    # The table is put back too late to be used, and is not deleted.
-    lost.write_bytes(content)
-    with join(tmp_path) as node:
-        assert node.get("key 0") == "again"
     assert lost.with_name(lost.name + DAMAGED).read_bytes() == content
 
 

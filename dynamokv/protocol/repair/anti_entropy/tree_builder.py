@@ -55,6 +55,7 @@ class TreeBuilder(BackgroundTask):
         # The last partition verified by interval, and the wall time up to which slots are done.
         self._last_checked = -1
         self._scrubbed_ms = state.clock.wall_ms() - LOOK_BACK_MS
+        self._reported_damage = ""  # the last error that was logged
 
     @property
     def due(self) -> float:
@@ -154,9 +155,12 @@ class TreeBuilder(BackgroundTask):
         self.state.horizons.drop(partition)
         self.state.trees.cannot_read(partition)
         self.state.counters["trees_unreadable"] += 1
+        # One damaged file may span hundreds of partitions, which all fail with the same error.
+        if self.back_off(partition) > 1 or str(error) == self._reported_damage:
+            return []
+        self._reported_damage = str(error)
         text = f"cannot build the Merkle tree of partition {partition}, which cannot be read"
-        is_news = self.back_off(partition) == 1  # its first failure in a row
-        return [Report("trees", "WARNING", f"{text}: {error}")] if is_news else []
+        return [Report("trees", "WARNING", f"{text}: {error}")]
 
     def _finish(self, build: TreeBuild, effects: list[Effect], now: float) -> None:
         """Put the new tree in place. If it differs from the tree that it replaces, report that the
