@@ -1,9 +1,9 @@
 """The command ``query``: the items that have a value in a stored index.
 
 Rules:
-    - A shell passes only text, but the number 18 and the text "18" differ in an index. So the value
-      and the bounds are read as the parts of ``--sort-key`` are. If nothing matches, the command
-      says which words it has not read as text.
+    - A shell passes only text, but the number 18 and the text "18" differ in an index. So a word
+      that looks like a number, a date, a time or a UUID is converted to one (``sort_keys.py``). If
+      nothing matches, the command says which words it has converted.
     - Matches are printed as they come, so that a result of any size needs the same memory.
     - The cursor of the next page goes to stderr, so that stdout has only matches.
 """
@@ -81,7 +81,7 @@ def run(arguments: argparse.Namespace) -> int:
             after=arguments.after,
             reverse=arguments.reverse,
             timeout=arguments.timeout,
-            # One more than is printed shows whether another page follows.
+            # Ask for one match more than is printed, to learn whether another page follows.
             limit=arguments.limit and min(arguments.limit + 1, sys.maxsize),
         )
         first = [*islice(matches, 1)]  # so that an error does not follow an opening bracket

@@ -2,22 +2,24 @@
 
 A *store* is the data in a member's directory. When a member has been removed from its ring, its
 store may be *set aside* in a folder of that directory. That store may have the only copies of some
-writes, but no member can serve it any more. So its rows are copied into a temporary ring of one
-member, which a backup then reads.
+writes, but no member can serve it any more. So this command copies the store's rows into a
+temporary ring of one member, and then backs up that ring.
 
 Rules:
     - The temporary ring has its own id and secret, no seeds, and no settings from the environment.
-      So it cannot meet the ring that serves.
-    - The store keeps its rows, including those that say that its member was removed.
-    - The records in its hints are copied too, because a sloppy write may have no other copy.
+      So it cannot contact the live ring.
+    - The rescued store keeps its rows, including those that say that its member was removed.
+    - The store's hints (writes that it kept for members that were down) are copied too, because a
+      hint may be the only copy of a write that was made with a sloppy quorum.
     - A counter's increments are kept in *shares*, which are siblings and merge like any others. So
       a share counts once, even if several stores have it.
-    - An open transaction has left an *intent* in each of its keys, and commits in one of them, its
-      *primary*. As in any ring, a key gets its new value only if the primary shows a commit. All
-      other keys with an intent are reported, because a store that was not named may have a commit.
+    - An open transaction has left its new value in each of its keys, as an *intent*. Whether it has
+      committed is recorded in only one of those keys, its *primary*. As in any ring, a key gets its
+      new value only if the primary shows a commit. All other keys with an intent are reported,
+      because the commit may be in a store that was not passed to this command.
     - If a store is damaged, or the stores are not a majority of each partition's owners, they may
-      have only half of a transaction. Their backup is then marked as one without a snapshot, so
-      that restoring its atomic keys takes ``--accept-no-snapshot``.
+      have only half of a transaction. Their backup is then marked as having no consistent snapshot,
+      so its atomic keys can be restored only with ``--accept-no-snapshot``.
     - A damaged table or log does not prevent the backup of all readable rows. The command then
       fails, so that nobody takes that backup for a whole one.
 """
@@ -104,7 +106,8 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _are_majority(stores: list[StorageEngine], record: RingRecord) -> bool:
-    """Whether these stores include most owners of each partition, and so each committed write."""
+    """Whether these stores include a majority of the owners of each partition. If they do, each
+    committed write is in at least one of them."""
     named = {remembered(it, SystemRng()).identity.node_id for it in stores}
     return all(2 * len(named.intersection(owners)) > len(owners) for owners in record.owners)
 
@@ -112,8 +115,9 @@ def _are_majority(stores: list[StorageEngine], record: RingRecord) -> bool:
 def _kept_beside(named: list[Path]) -> list[Path]:
     """The other stores that former members have left in these data directories."""
     stores = {it.resolve() for it in named}
-    # A store that was set aside is in a folder ``removed*`` of its data directory (its home), and
-    # either may have been named. The file ``KEEP`` marks a store with possibly unique writes.
+    # A store that was set aside is in a folder ``removed*`` of its data directory (its home). The
+    # user may have named that folder or the home. The file ``KEEP`` marks a store that may have the
+    # only copies of some writes.
     homes = {it.parent if it.name.partition(".")[0] == REMOVED else it for it in stores}
     return sorted({it.parent for home in homes for it in home.glob(f"{REMOVED}*/{KEEP}")} - stores)
 
@@ -150,10 +154,11 @@ def _found_ring_with(
         # temporary ring begins at a later epoch than the old one.
         epoch = old.epoch + 1
         record = replace(record, epoch=epoch, versions=(epoch,) * old.partitions)
-        # Keep the record of which caches were cleared: their old entries may still be stored.
+        # Carry over the ring's note of which caches were cleared, because entries from before a
+        # clear may still be stored.
         record = replace(record, clears=old.clears, fences=old.fences)
         batch: list[Row] = [(row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))]
-        # The stored Merkle trees describe an empty store.
+        # Delete the stored Merkle trees, which describe the empty store.
         batch += [(key, None) for key, _ in copy.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)]
         copy.apply(batch, sync=True)
         for store in stores:
@@ -178,7 +183,8 @@ def _undecided_in(store: LSMEngine) -> dict[bytes, WriteIntent]:
 
 
 def _merge_readable(store: StorageEngine, copy: LSMEngine) -> None:
-    """``_merge``, and again whenever it finds damage, which the default engine quarantines."""
+    """Run ``_merge``, and repeat it whenever it meets damage. The default engine quarantines the
+    damaged range of keys, so the next run skips that range."""
     if not isinstance(store, LSMEngine):
         return _merge(store, copy)
     while True:
@@ -209,14 +215,16 @@ def _copies_in(store: StorageEngine) -> Iterator[tuple[bytes, bytes]]:
     """The row keys and records of a store's data and of its hints. A key may come several times."""
     yield from _readable_rows(store, b"", row_keys.END_OF_DATA)
     for row in _readable_rows(store, row_keys.HINTS, row_keys.END_OF_HINTS):
-        # A ``REFERENCE`` has only a digest. Its record is among the store's data rows.
+        # A hint of the kind ``REFERENCE`` has only a digest of its record. The record itself is
+        # among the store's data rows.
         if (hint := StoredHint.read(*row)).kind != HintKind.REFERENCE:
             yield hint.key, hint.content
 
 
 def _readable_rows(store: StorageEngine, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
     """The rows of a range, without its quarantined parts."""
-    # Read up to each lost range. The empty one at ``end`` makes the loop read the rest too.
+    # Read the rows before each lost range, and skip the range. An empty range is added at ``end``,
+    # so that the rows after the last lost range are read too.
     for lost_start, lost_end in (*_quarantined(store), (end, end)):
         if start < (stop := min(lost_start, end)):
             yield from store.scan(start, stop)

@@ -1,8 +1,9 @@
-"""What the commands ``get`` and ``keys`` read from a backup, whose target stands in place of RING.
+"""The commands ``get`` and ``keys`` on a backup, whose location the user gives in place of RING.
 
 Rules:
     - The command names the backup on standard error, so that nobody takes its keys for live ones.
-    - ``get`` finds the kind of its key as it does in a ring (``key_kinds.py``).
+    - If no option says whether the key is ordinary, atomic or a counter, ``get`` finds that out, by
+      the same rules as in a live ring (``key_kinds.py``).
 """
 
 from __future__ import annotations
@@ -123,7 +124,8 @@ def _within(
 ) -> Iterator[bytes]:
     if stop and through:
         raise UsageError("a range has one end: pass --stop to exclude it, or --through")
-    # A sort_key includes the keys with further parts, as a day includes (day, id).
+    # If ``through`` was made by ``sort_key``, it also includes the keys that extend it by further
+    # parts: a range through a day includes the key (day, id).
     compared = len(through) if is_sort_key(through) else None
     return (
         key
@@ -156,7 +158,8 @@ def _option_for(name: bytes) -> KindOption:
 
 
 def _explain_miss(reader: BackupReader, arguments: argparse.Namespace, missing: str) -> None:
-    """Name the options for the keys of the same bucket, or for all keys if it has none."""
+    """Print that something is ``missing`` in the backup, and which options would find keys in the
+    requested bucket. If that bucket has no keys, print the options for the other buckets."""
     for selection in (Selection.of(fsencode(arguments.bucket)), Selection()):
         places = {}  # one storage name for each bucket and kind of key
         for name in islice(reader.names(selection), SAMPLE_KEYS):

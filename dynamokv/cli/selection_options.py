@@ -29,7 +29,8 @@ def add_selection(parser: argparse.ArgumentParser, verb: str) -> None:
 
 
 def selection_in(arguments: argparse.Namespace) -> dict[str, Any]:
-    """The keywords ``bucket``, ``key``, ``prefix`` and ``partition_key``."""
+    """The keyword arguments ``bucket``, ``key``, ``prefix`` and ``partition_key`` with which a
+    restore or an export selects keys, taken from the command's options."""
     words = {"key": arguments.key, "prefix": arguments.prefix}
     if arguments.sort_key:
         if not any(words.values()):

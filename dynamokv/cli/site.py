@@ -1,10 +1,10 @@
-"""The command line within a Django project, its *site*, as ``manage.py dynamokv`` runs it.
+"""The command line as ``manage.py dynamokv`` runs it within a Django project, here called a *site*.
 
 Rules:
-    - The site's settings name the ring, so no command has that argument.
-    - The argument KEY is what the site's code passes to its cache, which adds a prefix and a
-      version to it. With ``--bucket`` or ``--atomic``, KEY is instead the *stored key*: the key in
-      the ring, as ``top`` and ``buckets`` print it.
+    - The site's settings name the ring, so no command takes the argument RING.
+    - The argument KEY is the key as the site's code passes it to Django's cache, before the cache
+      adds a prefix and a version. With ``--bucket`` or ``--atomic``, KEY is instead the *stored
+      key*: the key in the ring, as the commands ``top`` and ``buckets`` print it.
 """
 
 from __future__ import annotations
@@ -75,14 +75,16 @@ def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
     directory = getattr(cache.config, "data_dir", None)
     # ``-`` is the command line's word for a ring that the settings name.
     ring = f"dynamokv://{quote(fsencode(directory.absolute()))}" if directory else "-"
-    # Fill in the arguments that the parser has left out. Commands have three names for the ring.
+    # Fill in the arguments that the parser has left out. Depending on the command, the argument for
+    # the ring is called ``ring``, ``address`` or ``addresses``.
     vars(arguments).update(ring=ring, address=ring, addresses=[ring])
-    # Where the arguments have ``site``, commands connect with those settings.
+    # ``site`` carries the site's connection settings, which the command then connects with.
     vars(arguments).update(config=None, site=cache.config)
     if arguments.command not in _OF_KEYS:
         return arguments
-    # No option asks for a stored key, an ordered item or a counter, so the key is the cache's.
-    # ``put`` then encodes its value with ``stored_value``.
+    # If no option asks for a stored key, an ordered item or a counter, KEY is a key of Django's
+    # cache, and is converted to its stored key. ``put`` then encodes its value with
+    # ``stored_value``.
     if arguments.bucket is None and not (arguments.atomic or names_key_kind(arguments)):
         with warnings.catch_warnings(action="ignore"):  # of keys that memcached would refuse
             if arguments.command == "keys":

@@ -1,7 +1,7 @@
 """The notation of ``--sort-key`` and ``query``: the parts of a ``sort_key``, with commas between.
 
-A part is a number, a date or time in ISO 8601, a UUID, or else text. In double quotes it is always
-text, and a quote in it is doubled, as in CSV.
+A part is a number, a date or time in ISO 8601, a UUID, or else text. A part in double quotes is
+always text. To put a double quote inside such a part, write it twice, as in CSV.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""The lines of ``status`` that sum up the ring: hints, repair, siblings, disks and copies, and then
-sets of owners, caches, read leases and snapshots if there are any.
+"""The lines of the command ``status`` that sum up the ring.
 
-The sums cover the members that have answered, each since its start. A counter that a member's
-release lacks counts as 0.
+There is always a line each for hints, repair, siblings, disks and copies. Lines for sets of owners,
+caches, read leases and snapshots follow only if there is something to report.
+
+The sums cover the members that have answered, and each member counts from its own start. If a
+member runs a release that lacks one of the counters, that counter is taken as 0.
 """
 
 from __future__ import annotations
@@ -66,8 +68,9 @@ def _repair(metrics: MetricsById, events: Counter[str]) -> str:
 
 
 def _snapshots(metrics: MetricsById, events: Counter[str]) -> str:
-    """The snapshots that members keep for running backups, the size of the old rows (*images*) in
-    them, and why snapshots were lost. Empty if there is nothing to report."""
+    """The line about snapshots: how many the members keep for running backups, the size of the old
+    versions of rows (*images*) that they preserve, and why snapshots were lost. Empty if there is
+    nothing to report."""
     count = sum(figures.get("snapshots_open", 0) for figures in metrics.values())
     kept = sum(figures.get("snapshot_image_bytes", 0) for figures in metrics.values())
     parts = [f"{count} open at members, with {size(kept)} of images"] if count or kept else []

@@ -109,7 +109,7 @@ class ProgressBar:
             self._draw(f"[{'#' * int(width * done):.<{width}}] {text}"[:room])
 
     def _columns(self) -> int:
-        """The terminal's width. A longer line would wrap, and could not be drawn over."""
+        """The terminal's width. A line longer than that would wrap, and could not be redrawn."""
         try:
             return os.get_terminal_size(self._stream.fileno()).columns or sys.maxsize
         except OSError:

@@ -50,9 +50,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
-    """A line for each value that the key takes. A client either decodes values with the default
-    serializer, or returns the bytes that a custom serializer has stored. So when a value of the
-    other kind arrives, this connects again with the other setting."""
+    """A line for each value that the key takes. A client can either decode values with the default
+    serializer, or return the raw bytes that a custom serializer has stored, but not both. So when a
+    value arrives that the present client cannot read, this connects a client of the other kind."""
     undecoded = False  # the client returns the stored bytes
     has_just_failed = False  # if the other kind of client fails too, the error is raised
     has_begun = False
@@ -94,7 +94,8 @@ def _values(client: connection.Store, arguments: argparse.Namespace) -> Iterator
 
 
 def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namespace) -> list[Any]:
-    """The next value, or none if the key has not changed for a moment."""
+    """A list with the key's next value. It is empty if the key has not changed within
+    ``CHECK_SECONDS``."""
     with contextlib.suppress(SerializationError):
         if (entry := watch.get(CHECK_SECONDS)) is None:
             return []
@@ -102,15 +103,15 @@ def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namesp
         if not arguments.atomic and (others := len(entry.values) - shown):
             say(f"older siblings that are not shown: {others}; the command explain lists them")
         return [entry.value]
-    # A watch notices the change of a set or a large entry, but cannot decode it. ``_read`` fetches
-    # the whole value.
+    # The watch has noticed a change, but could not decode the value. That happens with a set, and
+    # with a large value that is split over several keys. ``_read`` fetches the whole value.
     return [_read(client, arguments)]
 
 
 def _line(value: Any, *, as_json: bool, undecoded: bool) -> str:
     if value is ABSENT:
         return MISSING_JSON if as_json else MISSING
-    # ``stored`` wraps bytes that only a custom serializer can decode in a JSON object.
+    # Only a custom serializer can decode these bytes, so ``stored`` wraps them in a JSON object.
     if undecoded and isinstance(value, bytes):
         return json.dumps(stored(value))
     if undecoded and type(value) is set:
