@@ -1,9 +1,10 @@
 """The setting ``engine``: the names of the built-in engines, and the import of any other.
 
-A path or an entry point is imported when the settings are made, on the caller's thread. Importing
-it when the store opens could deadlock, because that happens on another thread. If the engine's
-module calls ``join`` while it is being imported, that thread would wait for ever for the import to
-end.
+The setting may name an engine by an import path or an entry point. That engine is imported when the
+settings are made, on the caller's thread. Importing it later, when the store opens, could deadlock,
+because the store opens on another thread. Suppose that the engine's own module calls ``join`` while
+it is being imported. ``join`` would wait for the opening thread, and that thread would wait for the
+import to end.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from dynamokv.util.interrupts import raise_interrupt
 EngineSetting: TypeAlias = Callable[[Path], StorageEngine] | str | None
 
 ENTRY_POINTS: Final = "dynamokv.engines"
-"""The group in which a package registers its engines."""
+"""The group of entry points in which another package can register its engines."""
 
 LSM: Final = "lsm"
 MEMORY: Final = "memory"
@@ -49,7 +50,7 @@ def engine(value: Any) -> Any:
         return word.lower() if word.lower() in BUILT_IN else word
     if isinstance(value, type) and name_of(value) == MEMORY:
         return MEMORY  # that class takes no directory
-    # Any factory will do whose signature takes one argument, the directory. It is not called here.
+    # Accept any factory whose signature takes one argument, the directory. It is not called here.
     if accepts(value, None):
         return value
     raise ValueError(f"{_FORMS}, not {repr_of(value)}")
@@ -81,7 +82,8 @@ def _import(path: str) -> Any:
 
 
 def _loader(name: str) -> Callable[[], Any]:
-    """An entry point comes first, because its name may have dots too."""
+    """A function that imports the named engine. The name is first looked up among the entry points,
+    because the name of an entry point may contain dots, just like an import path."""
     from importlib.metadata import entry_points  # few members need it
 
     installed = entry_points(group=ENTRY_POINTS)
@@ -97,8 +99,8 @@ def _loader(name: str) -> Callable[[], Any]:
 
 
 def name_of(setting: EngineSetting) -> str | None:
-    """The name of a built-in engine, or the path of another one's class. None for a function,
-    because only its result shows the class."""
+    """The name of a built-in engine, or the import path of a custom engine's class. None if the
+    setting is a factory function, because its class is unknown until the function is called."""
     while isinstance(setting, partial):
         setting = setting.func
     if isinstance(setting, type):
@@ -108,6 +110,6 @@ def name_of(setting: EngineSetting) -> str | None:
 
 
 def short_name(name: str) -> str:
-    """The name without its module, which is what identifies an engine. The module of a script is
-    ``__main__`` in one process and not in the next."""
+    """An engine's name without its module. Engines are identified by this short name, because the
+    module of a script is called ``__main__`` in one process and something else in the next."""
     return name.rpartition(".")[2]

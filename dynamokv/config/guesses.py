@@ -1,7 +1,8 @@
-"""Advice for unknown settings that other stores have: Riak, Cassandra, Redis, MongoDB and etcd.
+"""Advice for a user who tries a setting of another store: Riak, Cassandra, Redis, MongoDB or etcd.
 
-The nearest spelling would mislead here: for ``resolver``, it is ``remove_after``. These names are
-not accepted as aliases, because few of them would mean exactly the same.
+For an unknown setting, errors normally suggest the known name with the nearest spelling. That would
+mislead here: for ``resolver``, it would suggest ``remove_after``. The names of other stores are not
+accepted as aliases, because few of them mean exactly the same as one of our settings.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The settings as keyword arguments, for type checkers: ``**settings: Unpack[NodeSettings]``.
 
 Each key is a field of ``NodeConfig`` or ``ClientConfig``, with the types that its parser accepts.
-A function must not have a parameter that its ``**`` also has. So the ``...Overrides`` classes leave
-out the named parameters of ``join`` and ``connect``. The ``...Settings`` classes have all keywords
-of those functions.
+Type checkers refuse a function with a named parameter that is also a key of its ``**settings``. So
+the ``...Overrides`` classes leave out the named parameters of ``join`` and ``connect``. The
+``...Settings`` classes have all keywords of those functions.
 
 ``import dynamokv`` does not load this module.
 """
@@ -22,7 +22,7 @@ from dynamokv.util.durations import Duration
 _Seconds: TypeAlias = Duration | str
 _Bytes: TypeAlias = int | str
 _Rate: TypeAlias = RateLimit | str | float
-"""Text has a unit: ``"500ms"``, ``"64MiB"``, ``"100/s"``."""
+"""In these three types, a string may have a unit: ``"500ms"``, ``"64MiB"``, ``"100/s"``."""
 
 
 class _Common(TypedDict, total=False):

@@ -1,15 +1,18 @@
 """Parsers for single settings: each converts a value to the type of its field, and checks it.
 
-Text comes from the environment, a file or a caller. Editors, secret stores and ``--env-file`` leave
-blanks, line ends and quotes around it, which are removed. Every unambiguous spelling is accepted.
-They also leave a *remark*: a comment at the end of the line, as in ``/srv/ring  # the data``. That
-is refused and not removed, because a directory or a ring of that name may exist.
+Text comes from the environment, a file or a caller. Every unambiguous spelling is accepted.
+Editors, secret stores and ``--env-file`` leave blanks, line ends and quotes around a value, and the
+parsers remove these. Such tools may also leave a *remark*: a comment at the end of the line, as in
+``/srv/ring  # the data``. A remark is refused instead of removed, because a directory or a ring may
+really have the whole text as its name.
 
 If a value is invalid, the parser raises ``ValueError``. The caller puts the name of the setting
 before the message: "weight" and "must be a whole number, not 'x'".
 
-A signal handler may raise an exception of any class within a parser. ``raise_interrupt`` raises
-such an exception again, and otherwise returns. ``ignoring`` is a ``suppress`` that lets it pass.
+The application's signal handler may interrupt a parser with an exception of any class, which must
+not be mistaken for an invalid value. So ``except`` clauses call ``raise_interrupt``, which raises
+the exception again if it came from a signal handler, and otherwise returns. ``ignoring`` is like
+``contextlib.suppress``, but never suppresses an exception from a signal handler.
 """
 
 from __future__ import annotations
@@ -46,7 +49,7 @@ them."""
 QUOTES: Final = "\"'`\u2018\u2019\u201c\u201d"
 
 _REMARK: Final = rf"(?:^|(?<=[\s{QUOTES}]))#"
-"""Where a remark may begin. Within a word, as in ``/srv/c#``, none does."""
+"""Matches a ``#`` that may begin a remark. A ``#`` within a word, as in ``/srv/c#``, never does."""
 
 REMARK_ADVICE: Final = "move the remark to a line of its own that begins with '#'"
 
@@ -92,7 +95,7 @@ def or_off(parser: Parser) -> Parser:
 
 
 def zero_or(parser: Parser) -> Parser:
-    """Accept a duration of 0 as well, and ``off`` for it."""
+    """Accept a duration of 0 as well. ``off`` also means 0."""
     parse_or_off = or_off(parser)
 
     def parse(value: Any) -> Any:
@@ -176,7 +179,7 @@ def region(value: Any) -> str:
 
 
 def rollback_release(value: Any) -> str:
-    """The previous release, with or without its last number."""
+    """The version of the previous release. Its last number may be left out, as in 1.2 for 1.2.0."""
     word = unquoted(value if isinstance(value, str) else repr_of(value))
     if word not in (PREVIOUS_RELEASE, PREVIOUS_RELEASE.rpartition(".")[0]):
         raise ValueError(
@@ -329,7 +332,8 @@ def consistency(value: Any) -> int:
     level = unquoted(value) if isinstance(value, str) else value
     if isinstance(level, str) and re.fullmatch(r"\d{1,20}", level, re.ASCII):
         level = int(level)
-    # ``parse`` refuses the codes of these two as plain numbers, which are 0 and 255.
+    # ``Consistency.parse`` refuses the plain numbers 0 and 255, which are the codes of these two
+    # levels. So they are converted here.
     if level == Consistency.QUORUM or level == Consistency.ALL:
         return Consistency(int(level))
     try:
@@ -373,8 +377,9 @@ def have_ports(value: Any) -> bool:
 
 
 def addresses_to_ask(value: Any) -> tuple[str, ...]:
-    """Like ``addresses``, but keeps ``localhost``: a client does not compare addresses, and the
-    member may be reachable by IPv6 only."""
+    """Like ``addresses``, but does not replace ``localhost`` by 127.0.0.1, because the member may
+    be reachable by IPv6 only. A client needs no uniform spelling, since it never compares
+    addresses."""
     words = _words(value)
     if any(re.fullmatch(r"[^/]+/\d+", word) for word in words):
         raise ValueError(f"must be 'host:port' without a database number: {NO_DATABASES}")
@@ -440,8 +445,8 @@ def _has_stray_text(word: str) -> bool:
     """Whether a path has a remark, a stray quote or final punctuation. Such a mistake would lead to
     a new, empty directory.
 
-    A name that exists is never a mistake. An unclear name, such as ``ring #2`` or ``ring,``, is a
-    mistake only if ``ring`` exists."""
+    A path that exists as written is never a mistake. Some names, such as ``ring #2`` or ``ring,``,
+    may be meant as they are. They count as mistakes only if ``ring`` exists."""
     # A remark (group 1), another sign of a comment, a quote at the start, or punctuation at the
     # end.
     for found in re.finditer(rf"({_REMARK})|(?:#|;|//)\s|^[{QUOTES}]|[{QUOTES},;\\]$", word):

@@ -73,11 +73,12 @@ from dynamokv.util.field_docs import with_field_docs
 from dynamokv.util.interrupts import raise_interrupt
 
 CLUSTER_WIDE = ("partitions",)
-"""Settings that are fixed at founding. A joining process with other values is refused."""
+"""Settings that are fixed when a ring is founded. A process with other values cannot join."""
 
 SWITCH_SECONDS: Final = 0.001
-"""Default switch interval. Four computing threads lose about 5 % of their work to it, no less at
-2 ms, and more below it (``python -m benchmarks switching``)."""
+"""The default of ``switch_interval``: how long a thread waits for the GIL. With this value, four
+computing threads lose about 5 % of their throughput. They lose no less at 2 ms, and lose more below
+1 ms (``python -m benchmarks switching``)."""
 
 
 class _NotGiven(str):
@@ -88,7 +89,8 @@ class _DefaultBytes(int):
     """Marks a default size, so that it can be told from a setting with the same number."""
 
 
-# Only its subclasses are built, and each generated method costs time at the import.
+# Only subclasses of this class are instantiated. So it gets no generated methods, each of which
+# would slow down the import.
 @dataclass(frozen=True, kw_only=True, slots=True, init=False, repr=False, eq=False)
 class CommonConfig:
     """The settings that members and clients both have."""
@@ -101,8 +103,9 @@ class CommonConfig:
     """Name of a group of members that may fail together, such as a rack. The ring puts the copies
     of a key into different zones, if it has enough zones.
 
-    Reads prefer the owners that answer soonest, and among those the ones in this process's zone. A
-    client's atomic reads ignore the zone. Processes measure distances, with or without zones."""
+    Reads prefer the owners that answer soonest. Among equally quick owners, they prefer those in
+    this process's zone. A client's atomic reads ignore the zone. Processes measure how quickly each
+    member answers, whether or not zones are set."""
 
     region: str | None = None
     """Datacenter of this process. Each region stores ``n`` copies of every key. By default, the
@@ -113,14 +116,14 @@ class CommonConfig:
     secret: tuple[Secret, ...] = field(default=(), repr=False)
     """The ring's shared secret, from ``python -m dynamokv keygen``.
 
-    It encrypts traffic, and only processes that have it can connect. During a rotation, give two;
-    this process serves with the first."""
+    It encrypts traffic, and only processes that have it can connect. During a rotation, give both
+    the old and the new secret. This process uses the first of them for incoming connections."""
 
     secret_file: Path | None = None
     """A file that contains the ring's shared secret. Use it instead of ``secret``.
 
-    Changes to the file apply without a restart, except that a member serves with the secret that
-    was first in the file when it started."""
+    Changes to the file apply without a restart, with one exception: for incoming connections, a
+    member keeps using the secret that was first in the file when the member started."""
 
     authorized_keys: Path | None = None
     """A file with the public keys of all members and clients, if each process has its own secret.
@@ -130,8 +133,8 @@ class CommonConfig:
     consistency: int = Consistency.QUORUM
     """Default consistency level of reads and writes (R and W). Atomic keys ignore it.
 
-    ONE may be stale, and an owner reads it locally; ALL fails while one owner is down. With several
-    regions, LOCAL_QUORUM waits for no other region."""
+    A read at ONE may be stale, and needs no network if this process owns the key. ALL fails while
+    one owner is down. With several regions, LOCAL_QUORUM waits for no other region."""
 
     request_timeout: float = 10.0
     """Default timeout of a call, in seconds.
@@ -167,8 +170,8 @@ class CommonConfig:
     """Whether this process may keep often-read keys of other members in its own memory, and lets
     other processes do that with its keys.
 
-    It borrows keys that it does not own, to read them from its own memory. Only members lend. A
-    write of a lent key waits for its borrowers."""
+    The process *borrows* such a key from a member that owns it. Clients can borrow, but only
+    members lend. A write of a lent key has to wait for the processes that have borrowed it."""
 
     switch_interval: float | None = SWITCH_SECONDS
     """Seconds that a thread waits for the GIL (Python's switch interval) while the handle is open,
@@ -192,8 +195,8 @@ class CommonConfig:
         """Build the settings from keyword arguments, ``DYNAMOKV_*`` environment variables and a
         TOML file, in that order of precedence.
 
-        ``source`` is the path of the TOML file, or an existing object of this class. That is
-        copied with the keyword arguments applied, and the environment is ignored. Raises
+        ``source`` is the path of the TOML file, or an existing object of this class. Such an object
+        is copied with the keyword arguments applied, and the environment is then ignored. Raises
         ``ConfigError`` for an unknown or invalid setting.
         """
         known = {f.name for f in fields(cls)}
@@ -227,10 +230,11 @@ class NodeConfig(CommonConfig):
     """The ``host:port`` at which the member listens. Port 0 picks a free port. If you set
     ``seeds``, the default is usually ``auto``.
 
-    The port is 7401 unless given, and ``Node.address`` has the one that was picked. ``auto`` is the
-    seed that is an address of this host, or else the address from which this host reaches the
-    seeds. The default stays a free port of 127.0.0.1 if every seed is written with a port, and
-    either the seeds are processes of this machine, or neither a secret nor ``insecure`` is set."""
+    If you name no port, it is 7401. ``Node.address`` shows the port in use. ``auto`` means the seed
+    that is an address of this host, or else the address from which this host reaches the seeds.
+
+    If every seed is written with a port, the default is a free port of 127.0.0.1 in two cases: if
+    all seeds are loopback addresses, and if neither a secret nor ``insecure`` is set."""
 
     advertise: str | None = None
     """The ``host:port`` that other processes connect to, if it differs from ``address``. Set it
@@ -254,8 +258,8 @@ class NodeConfig(CommonConfig):
     """Directory for the member's identity and data. Without it, the data is in memory, and each
     start creates a new, empty member.
 
-    A member with a secret, or on the network, needs it, unless ``engine="memory"`` or
-    ``memory_bytes_max`` chooses memory."""
+    A member that has a secret, or a network address, must have a ``data_dir``, unless you choose
+    memory explicitly, with ``engine="memory"`` or ``memory_bytes_max``."""
 
     shared: bool | Literal["attach"] = False
     """Whether the processes of this host share one member. With ``attach``, this process uses that
@@ -267,8 +271,8 @@ class NodeConfig(CommonConfig):
 
     The member uses the settings of the process that runs it. A process with a different
     ``cluster`` or ``partitions`` raises ``ClusterMismatch``, and one that asks for a safer
-    ``durability`` raises ``ConfigError``. If the member runs at a free port, a process that asks
-    for a fixed port takes it over.
+    ``durability`` raises ``ConfigError``. If the member runs at a port that was picked
+    automatically, and another process asks for a fixed port, that process takes over the member.
 
     Blocking calls for single keys go straight to the member over a Unix socket. Calls under asyncio
     or gevent, large batches and writes over 64 KiB pass through the worker's event loop, and take a
@@ -306,24 +310,25 @@ class NodeConfig(CommonConfig):
     The delay is shorter if the owners usually answer sooner. At most a tenth of the reads are
     hedged, fewer with a higher value.
 
-    An owner is near if its round trip is at most 10 ms. For a farther one, twice its round trip is
-    added to the delay."""
+    An owner is near if its round trip is at most 10 ms. For a farther owner, twice its round trip
+    is added to the delay."""
 
     read_lease: float = limits.READ_LEASE_SECONDS
     """Seconds for which an owner may answer reads by itself, before it has to renew its lease.
     Leases between distant members last longer. 0 turns this member's leases and loans off.
 
-    Under leases, a member answers reads by itself. When a member dies, writes wait once for a
-    little more than a lease lasts. Keep it above four round trips between the members.
+    When a member dies, writes wait once for its lease to run out, which takes a little more than
+    this time. Keep the setting above four round trips between the members.
 
-    Between distant members, a lease lasts six of the longest round trips if that is more, but at
-    most three times this setting, and at most half of ``request_timeout``. So at 150 ms, it lasts
-    0.9 s."""
+    Between distant members, a lease is lengthened to six times the longest round trip. For example,
+    with a round trip of 150 ms, it lasts 0.9 s. It is never lengthened beyond three times this
+    setting, or beyond half of ``request_timeout``."""
 
     read_table_bytes: int = field(default=_DefaultBytes(limits.READ_TABLE_BYTES))
     """Bytes of memory in which a member keeps values for local reads.
 
-    Its workers share them. The default shrinks in a small container."""
+    The processes that share the member all read from this memory. The default shrinks in a small
+    container."""
 
     partitions: int = limits.PARTITIONS_DEFAULT
     """Number of equal parts of the key space: a power of two, fixed when the ring is founded. Use
@@ -363,8 +368,8 @@ class NodeConfig(CommonConfig):
     leave_on_exit: bool = False
     """If true, the member moves its data away and leaves the ring when its application shuts down.
 
-    It stays if only workers are replaced, or if no other member stays. At its next start, it joins
-    as a new member.
+    The member stays in the ring if the web server only replaces its workers, or if no other member
+    would remain. A member that has left joins as a new member at its next start.
 
     If the only member that would stay has just crashed, the leaving ones wait for its restart.
 
@@ -375,8 +380,9 @@ class NodeConfig(CommonConfig):
     grace_period: float = 30.0
     """Seconds that your platform or web server allows between the signal to stop and the kill.
 
-    Under ``leave_on_exit``, a hand-over that would not end in time leaves fewer copies, and then
-    evicts cache entries. It goes on beyond this time while it makes progress.
+    Under ``leave_on_exit``, a member hands its data over to the others before it exits. If that
+    would not end in time, the member saves work: it first makes fewer copies, and then evicts cache
+    entries. The hand-over goes on beyond this time while it makes progress.
 
     The steps of that hand-over are:
 
@@ -395,8 +401,9 @@ class NodeConfig(CommonConfig):
     ``other``, ``manual`` or ``command``.
 
     The servers are ``gunicorn``, ``uvicorn``, ``uwsgi``, ``granian``, ``hypercorn`` and ``celery``.
-    ``other`` is for a server that ends with its last process, ``manual`` for one that hands over
-    only at the command ``drain``, and ``command`` for a shell or a script.
+    Choose ``other`` for another server that ends with its last process, and ``command`` for a shell
+    or a script. With ``manual``, the member hands its data over only when you run the command
+    ``drain``.
 
     ``status()["server"]`` shows what was detected. To correct it, set ``DYNAMOKV_SERVER`` for that
     one program: in the URL, the setting would also apply to shells.
@@ -437,10 +444,11 @@ class NodeConfig(CommonConfig):
     """Maximum bytes per second for background work: repairs, the delivery of missed writes, and
     moves of data.
 
-    A row counts as its size plus 2 KiB, or plus 128 bytes in a stream. Default: no limit. With or
-    without one, the rate drops while requests or the event loop are slow.
+    A row counts as its size plus 2 KiB. If a partition is moved in bulk, as a *stream*, a row
+    counts as its size plus 128 bytes. Default: no limit. With or without a limit, background work
+    slows down while requests or the event loop are slow.
 
-    It never drops below a minimum, which depends on the work and on this limit:
+    The rate never drops below a minimum, which depends on the work and on this limit:
 
     - A hand-over, or restoring lost copies: 16 MiB/s, or 1/8 of the limit if that is higher. Only a
       hand-over may exceed the limit.
@@ -479,13 +487,13 @@ class NodeConfig(CommonConfig):
     release, whose number is in ``status()["rollback"]["to"]``.
 
     While any member has this setting, the upgrade cannot be finished. A ring that is founded with
-    it admits members of that release."""
+    this setting admits members of the previous release."""
 
     memtable_bytes: int = field(default=_DefaultBytes(32 * limits.MiB))
     """Bytes of new writes that the engine collects in memory (a memtable), before it writes them to
     a data file. It holds up to three memtables at once.
 
-    A smaller one restarts faster, and a larger one writes less to disk.
+    With a smaller memtable, the member restarts faster. With a larger one, it writes less to disk.
 
     The default shrinks in a small container."""
 
@@ -510,27 +518,28 @@ class NodeConfig(CommonConfig):
     data_bytes_max: int | None = None
     """Maximum bytes of the files in ``data_dir``, including room for compactions; at least 8 MiB.
 
-    When the data takes two thirds of it (up to four fifths of a bound above 3 GiB), new data is
-    refused; reads and deletes go on. Default: what the disk can hold.
+    When the data takes two thirds of this bound, new data is refused; reads and deletes go on. For
+    a bound above 3 GiB, that share rises, up to four fifths. Default: what the disk can hold.
 
     The files exceed the bound by at most a tenth, provided that no value is larger than a twentieth
     of the bound. Concurrent writes that do not fit together raise ``Indeterminate``. Deletes make
     room at once, but the freed space is estimated from samples, so deleting under 1 % of the data
     may make none. Partitions move row by row, and slowly near the bound.
 
-    To find a user's or group's quota on Linux, a growing store briefly allocates an unnamed file:
-    at most three times its own size, and at most 512 MiB (1 GiB with this setting), or 32 MiB where
-    Linux reports that quotas are off. When it has just found a quota, it may refuse writes for
-    about a second."""
+    To find a user's or group's disk quota on Linux, a growing store briefly allocates an unnamed
+    file. That file is at most three times as large as the store, and at most 512 MiB (1 GiB with
+    this setting). Where Linux reports that quotas are off, it is at most 32 MiB. When the store has
+    just found a quota, it may refuse writes for about a second."""
 
     engine: EngineSetting = None
     """The storage engine: ``lsm``, ``memory``, ``rocksdb``, or your own. The default is ``lsm`` if
     there is a ``data_dir``, and otherwise ``memory``.
 
-    Your own is a path such as ``myapp.store.MyEngine`` or ``myapp.store:MyEngine``, the name of an
-    entry point in the group ``dynamokv.engines``, or a class or function that takes the data
-    directory and returns a ``StorageEngine``. A directory remembers its engine, and refuses
-    another. With ``memory``, it holds no data, which ends with the process that runs the member.
+    Name your own engine by a path such as ``myapp.store.MyEngine`` or ``myapp.store:MyEngine``, or
+    by the name of an entry point in the group ``dynamokv.engines``. You can also pass a class or
+    function that takes the data directory and returns a ``StorageEngine``. A directory remembers
+    its engine, and refuses another. With ``memory``, the directory holds no data, so the data is
+    lost when the process that runs the member ends.
 
     A member notices that the files of your own engine were taken away only if the directory, or a
     file ``LOCK`` in it, is gone. If two rings of one name meet, and the member has to give up its
@@ -602,13 +611,14 @@ def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
 
 
 def is_private(member: NodeConfig) -> bool:
-    """Whether no setting says who else may connect to this member, so that no other user may."""
+    """Whether the member has neither a secret nor ``insecure``. Then it admits only processes of
+    its own user."""
     return not (member.has_keys or member.insecure)
 
 
 def require_chosen_storage(member: NodeConfig) -> None:
-    """Raise ``ConfigError`` if a member that is more than a trial on loopback would keep its data
-    in memory, although no setting asks for that."""
+    """Raise ``ConfigError`` if a member would keep its data in memory, although no setting asks for
+    that. A member on loopback without a secret is exempt, because it is taken for a trial."""
     if member.data_dir or member.engine == MEMORY or member.memory_bytes_max is not None:
         return
     host = split_address(member.advertise or member.address)[0]
@@ -621,7 +631,8 @@ def require_chosen_storage(member: NodeConfig) -> None:
 
 
 def is_default(size_bytes: int) -> bool:
-    """Whether this value of a buffer's size comes from no setting, so that it may shrink."""
+    """Whether a buffer's size is the default, which may shrink in a small container. A size that
+    the user has set never counts as the default, even if it is the same number."""
     return type(size_bytes) is _DefaultBytes
 
 
@@ -631,8 +642,8 @@ def has_files(member: NodeConfig) -> bool:
 
 
 def client_of(member: NodeConfig, also: Sequence[str] = ()) -> ClientConfig:
-    """The settings of a client of a member's ring, which asks its seeds, and ``also`` these
-    addresses. Raises ``ConfigError`` if that leaves none."""
+    """The settings for a client of this member's ring. The client connects to the member's seeds,
+    and to the addresses in ``also``. Raises ``ConfigError`` if both are empty."""
     names = [field.name for field in fields(ClientConfig) if field.name != "nodes"]
     nodes = tuple(dict.fromkeys((*member.seeds, *also)))
     return ClientConfig(nodes=nodes, **{name: getattr(member, name) for name in names})
@@ -685,8 +696,9 @@ def _listed(config: NodeConfig, option: str) -> Any:
 
 
 def _default_address(config: NodeConfig, seeds_have_ports: bool) -> str:
-    """The address of a member that is given none. Seeds with ports may be other processes of this
-    machine, so they lead to ``auto`` only if the member could serve other machines."""
+    """The address of a member that has no setting ``address``. If all seeds are written with ports,
+    they may be other processes of this machine. Then the address is ``auto`` only if a seed is not
+    on loopback, and a secret or ``insecure`` allows the member to serve the network."""
     if not seeds_have_ports:
         return f"{AUTO}:{DEFAULT_PORT}"
     if (config.has_keys or config.insecure) and _remote_seeds(config):
@@ -772,8 +784,8 @@ BOUND_WITH_DIRECTORY: Final = (
     "cache_bytes and memtable_bytes bound the memory, and data_bytes_max the files"
 )
 _ALL_FIELDS: Final = {f.name for cls in (NodeConfig, ClientConfig) for f in fields(cls)}
-"""One file or environment may configure both a member and a client of an application. Each ignores
-all but the fields that it knows."""
+"""The names of all settings. One file or environment may configure both a member and a client of an
+application, so each of the two ignores the settings that only the other has."""
 
 
 def _secret_conflicts(config: CommonConfig) -> Iterator[tuple[list[str], str]]:
@@ -789,7 +801,7 @@ def _secret_conflicts(config: CommonConfig) -> Iterator[tuple[list[str], str]]:
 
 
 def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
-    """Contradictions among a member's other settings, in the same form."""
+    """Contradictions among a member's other settings: the settings involved, and the error text."""
     if config.shared == "attach":
         return  # the process that runs the member has these settings
     # The number of regions is not known here, so allow for as many as ``REPLICAS_MAX`` permits.

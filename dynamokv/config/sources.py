@@ -1,13 +1,13 @@
 """Read settings from a TOML file and from environment variables, without interpreting them.
 
 - Each value carries its source, so that an error can name the file and line, or the variable.
-- An unknown name is refused, with the nearest known name. An ignored misspelt option would only be
-  found in production.
+- An unknown name is refused, and the error suggests the nearest known name. If a misspelt option
+  were ignored, the mistake would show only in production.
 - An empty variable counts as unset, because deployments often leave unused variables empty. An
   empty ``data_dir`` is an error instead, because a member without a directory loses its data.
-- A *remark*, a ``# comment`` that an env file has left in a variable, is refused. In the name of a
-  ring, zone or region, it would put the process into another ring, zone or region. Within quotes, a
-  ``#`` is part of the name.
+- A *remark*, a ``# comment`` that an env file has left in a variable, is refused. Otherwise it
+  could become part of the name of a ring, zone or region, and so put the process into the wrong
+  one. Within quotes, a ``#`` is part of the name.
 """
 
 from __future__ import annotations
@@ -41,9 +41,10 @@ ENV_OF_TOOLS: Final = frozenset({ENV_CONFIG_FILE, "DYNAMOKV_LOG_LEVEL"})
 TOO_DEEP: Final = "is nested too deeply: a setting is a single value, or a flat list"
 
 _SERVICE: Final = r"(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)"
-"""Variables that Kubernetes sets in each pod for a Service called "dynamokv" or "dynamokv-...", and
-Docker for a link of that name. No misspelt option looks like this. Few processes have any, so
-the pattern is not compiled at import."""
+"""Matches the variables that Kubernetes sets in each pod for a Service called "dynamokv" or
+"dynamokv-...", and that Docker sets for a link of that name. They begin with ``DYNAMOKV_``, but are
+not settings, and no misspelt setting looks like them. Few processes have such variables, so the
+pattern is not compiled at import."""
 
 _SERVICE_URL: Final = ("tcp://", "udp://", "sctp://")
 
@@ -73,7 +74,7 @@ def config_file(source: str | Path | None) -> Path | None:
 
 
 def advice_for(value: object) -> str:
-    """The end of an error message about a value, if that has a remark."""
+    """Advice to append to an error message if the value has a remark, and otherwise empty."""
     return f": {REMARK_ADVICE}" if has_remark(value) else ""
 
 
@@ -132,7 +133,8 @@ def from_environment(known: Collection[str]) -> dict[str, Given]:
 
 
 def check_names(values: Mapping[str, Any]) -> None:
-    """Raise ``ConfigError`` for a name from the environment with a remark."""
+    """Raise ``ConfigError`` if an environment variable gives ``cluster``, ``zone`` or ``region`` a
+    value that includes a remark."""
     for name in ("cluster", "zone", "region"):
         given = values.get(name)
         variable = f"{ENV_PREFIX}{name.upper()}"
@@ -161,7 +163,8 @@ def refuse_unknown(
     of_members: Collection[str] = (),
 ) -> None:
     """Raise ``ConfigError`` for the first unknown name, with advice or the nearest known name.
-    ``of_members``: the names that a member would have accepted."""
+    ``of_members`` has the settings of a member, so that the error can explain why a client lacks
+    one of them."""
 
     def shown(name: str) -> str:
         return f"{ENV_PREFIX}{name.upper()}" if as_variables else name

@@ -9,8 +9,10 @@ Rules:
     - No error repeats the URL, because it may hold a secret.
     - A secret anywhere but in the parameter ``secret`` is refused. After a mistyped separator it
       would become part of another setting, which errors and logs show.
-    - A path that is read as relative is refused if, taken literally, it names a directory that
-      holds a ring. The member must not start with an empty directory instead.
+    - A path that begins with ``/~``, ``/./`` or ``/../`` is read as relative to the home or working
+      directory. But if the same text, taken as an absolute path, names a directory that holds a
+      ring, the URL is refused. Otherwise the member would leave that data behind, and start with an
+      empty directory.
 """
 
 from __future__ import annotations
@@ -55,7 +57,8 @@ _MISTAKES: Final = {
         f"the URL has a host in place of its directory (three slashes, not two): {FORMS}"
     ),
 }
-"""Patterns of paths that are valid, but hardly meant. A %-escape avoids each."""
+"""Patterns of paths that are valid, but probably mistakes, each with its error message. A user who
+really means such a path can write it with %-escapes."""
 
 
 class Url(NamedTuple):
@@ -67,7 +70,7 @@ class Url(NamedTuple):
 
 def load(url: str, settings: Mapping[str, Any]) -> tuple[ClientConfig | NodeConfig, float | None]:
     """The configuration that a URL and further settings give, and the seconds to wait for the ring
-    if they say so. Raises ``ConfigError`` if a setting is invalid."""
+    (None if neither sets a timeout). Raises ``ConfigError`` if a setting is invalid."""
     is_member, found = parse(url)
     if any(name in settings for name in _SECRETS):
         found = {name: value for name, value in found.items() if name not in _SECRETS}
@@ -83,13 +86,15 @@ def load(url: str, settings: Mapping[str, Any]) -> tuple[ClientConfig | NodeConf
         return ClientConfig.load(source, **found), timeout_of(timeout)
     member = NodeConfig.load(source, **found)
     if not member.shared and "shared" not in found:
-        # Only now, so that the environment or the file can say "attach".
+        # A member from a URL is shared by default. The default is applied after loading, so that it
+        # does not override ``shared=attach`` in the environment or the file.
         member = NodeConfig.load(member, shared=True)
     return member, timeout_of(timeout)
 
 
 def load_member(address: str | None, settings: Mapping[str, Any]) -> tuple[NodeConfig, Any]:
-    """``load`` for the first argument of ``join``: an address, none, or the URL of a member."""
+    """Like ``load``, for the first argument of ``join``, which may be an address, None, or the URL
+    of a member."""
     if address is None or not is_url(address):
         given = {**settings} if address is None else {**settings, "address": address}
         source = given.pop("config", None)
@@ -111,7 +116,7 @@ def is_url(text: object) -> bool:
 
 
 def parse(url: object) -> Url:
-    """The parts of a URL. Raises ``ConfigError`` if it has neither of the two forms."""
+    """The parts of a URL. Raises ``ConfigError`` unless it is a client's or a member's URL."""
     if not isinstance(url, str):
         raise ConfigError(f"the URL must be text, not {type(url).__name__}: {FORMS}")
     url = parsing.unquoted(url)
@@ -210,7 +215,7 @@ def _parameter(text: str) -> tuple[str, str]:
     _refuse_secret(name)
     if name != "secret":
         _refuse_secret(value)
-    # That setting has pairs of its own, as in ``carts=100/s; sessions=5MiB/s``.
+    # The value of ``bucket_rate_limits`` contains ``=`` itself: ``carts=100/s; sessions=5MiB/s``.
     if name != "bucket_rate_limits" and _has_parameter(text.partition("=")[2]):
         raise ConfigError(
             f"the URL has another parameter in the value of {name}: {_SEPARATORS}. If it is part "
