@@ -1,5 +1,7 @@
-"""Probes, metrics and a live page as an ASGI application, and a member for the life of a FastAPI or
-Starlette application.
+"""Two helpers for ASGI applications, such as those of FastAPI and Starlette.
+
+``Monitor`` serves health probes, metrics and a live status page. ``lifespan`` runs a member for as
+long as the application runs.
 
 ::
 
@@ -47,10 +49,11 @@ class Monitor:
     """An ASGI application that serves the probes ``/livez`` and ``/readyz``, and more if asked.
 
     Args:
-        store: a member, or a client, whose metrics are those of the whole ring. Default: the store
-            of the application which it is mounted in.
-        consistency: the level by which ``/readyz`` judges, such as ``"ANY"`` if the service's
-            buckets use that. Default: the store's. ``/readyz?consistency=ANY`` does the same.
+        store: a member or a client. For a client, the metrics are those of the whole ring. Default:
+            the store of the application in which the monitor is mounted.
+        consistency: the consistency level for which ``/readyz`` reports readiness, such as
+            ``"ANY"`` if the service's buckets use that level. Default: the store's level. A request
+            can also name the level, as in ``/readyz?consistency=ANY``.
         details: also serve the probes' reasons, ``/metrics`` and a status page. They show
             addresses, paths and names without a login, so keep them from the public.
     """
@@ -85,7 +88,8 @@ class Monitor:
         elif path or not scope["path"].rpartition("/")[2]:
             found = await self._answer(store, path or "/", scope)
         else:
-            # The mount point without its final slash, where the page needs other relative links.
+            # The request is for the mount point without its final slash. At that URL, the status
+            # page needs different relative links.
             found = web.page_without_slash(scope["path"].encode())
         headers = [(name.lower().encode(), value.encode()) for name, value in found.headers]
         await send({"type": "http.response.start", "status": found.status, "headers": headers})
@@ -139,10 +143,11 @@ def lifespan(
 ) -> Callable[[Any], AbstractAsyncContextManager[None]]:
     """The ``lifespan`` of an application that is a member: its store is ``app.state.kv``.
 
-    The server opens its port when the member has joined, or after ``startup_wait``. The member then
-    continues to join in the background: ``/readyz`` answers 503, and calls of request
-    handlers raise ``Unavailable``. Awaited calls wait for the join if they come from a lifespan
-    that wraps this lifespan, or from a task that was started there.
+    The server opens its port when the member has joined, or after ``startup_wait``. If the member
+    has not joined by then, it continues to join in the background. Meanwhile ``/readyz`` answers
+    503, and calls that request handlers make to the store raise ``Unavailable``. Start-up code is
+    treated differently: its awaited calls wait for the join. Start-up code is a lifespan of yours
+    that wraps this one, and any task that it starts.
 
     Args:
         address, settings: as for ``join_async``.
@@ -150,7 +155,7 @@ def lifespan(
 
     Raises:
         ConfigError, JoinError, StorageError: as ``join_async`` does, within ``startup_wait``.
-            Later, a ``JoinTimeout`` begins another attempt, and any other error fails ``/livez``.
+            Later, a ``JoinTimeout`` begins another attempt. Any other error fails ``/livez``.
     """
     from dynamokv.api.for_adapters.background import BackgroundAsyncNode  # not for a client
 

@@ -1,9 +1,9 @@
 """Starts the shared member of this host when an application with one of the adapters boots.
 
 A handle normally opens at its first call, so a host that gets no request would be missing from the
-ring. But commands and scripts load the application too. They should only use a member that is
-already running: if a script started the member, the member would stop when the script ends. So the
-role of the program decides:
+ring. So a server should start the member as soon as it loads the application. But commands and
+scripts load the application too. They should only use a member that is already running: if a script
+started the member, the member would stop when the script ends. So the role of the program decides:
 
 =========  ===========================================  =======================================
 role       programs                                     starts the member
@@ -38,7 +38,8 @@ UNKNOWN_SECONDS: Final = 5.0
 
 
 def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
-    """``dynamokv.from_url`` for an adapter, which an application makes when it boots."""
+    """Like ``dynamokv.from_url``, but may also start the host's shared member in the background. An
+    adapter calls this when the application creates it, at boot."""
     config, timeout = load(url, settings)
     if not isinstance(config, NodeConfig) or config.shared is not True:
         return dynamokv.from_url(url, **settings)
@@ -53,7 +54,8 @@ def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
 
 
 def start(store: Any) -> None:
-    """If this is a shared member, start it in the background when the role says so."""
+    """If this handle is a shared member, start it in the background, at the time that the table in
+    this module's docstring gives for the program's role."""
     opening = lazy_opening(store)  # None unless the handle opens at its first call
     if opening is None or opening.opened or not _may_run_member(store):
         return
@@ -71,14 +73,15 @@ def start(store: Any) -> None:
         timer.name = "dynamokv-boot"
         timer.daemon = True
         if isinstance(opening, HostPolicy):
-            # So that a close cancels the timer. A forked child has no timer thread, and starts the
-            # member at its first call after that time.
+            # Hand the timer to the policy, so that closing the handle cancels it. A forked child
+            # has no timer thread. It starts the member at its first call after the timer was due.
             opening.serve_after(timer)
         resources.start_thread(timer)
 
 
 def serve(store: Any) -> None:
-    """This process is a server: open a handle in the background. A member retries until it runs."""
+    """Open a handle in the background, because this process is known to be a server. If the process
+    may run the member, it keeps trying until the handle is open."""
     # ``only_checks``: gunicorn loads the application to check its configuration, and then exits.
     if (opening := lazy_opening(store)) is not None and not gunicorn.only_checks():
         if _may_run_member(store) and store.config.server != "command":

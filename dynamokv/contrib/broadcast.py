@@ -5,10 +5,11 @@ one of their messages, encoded as text or bytes.
 
 Rules:
     - A process has one subscription and at most two threads, however many sockets, rooms and event
-      loops it has. So the messages of a process arrive in order, whichever rooms they are for, and
-      an event loop that lives for one call opens no connection.
+      loops it has. So the messages of a process arrive in order, whichever rooms they are for. And
+      an event loop that lives for just one call does not have to open a connection of its own.
     - A value on the channel is a list of payloads: those that were waiting to be sent.
-    - No payload is published twice, because a publication that failed may have been delivered.
+    - A failed publication is not retried. It may have been delivered all the same, and no payload
+      may arrive twice.
     - Every queue is bounded in bytes, either here or by the module that uses it.
     - A gap is never silent: the receiver gets ``MISSED`` where payloads may have been lost.
 """
@@ -42,7 +43,8 @@ only a payload that is published alone can be too large."""
 
 UNSENT_MAX: Final = 10_000
 UNSENT_LENGTH_MAX: Final = 64 * limits.MiB
-"""Payloads that wait to be published, and their total length. More pile up only in an outage."""
+"""The most payloads that may wait to be published, and their greatest total length. These limits
+are reached only in an outage."""
 
 IDLE_SECONDS: Final = 1.0
 """How long a thread waits for a message before it checks whether it is still needed."""
@@ -52,7 +54,7 @@ BACKOFF_SECONDS: Final = (0.05, 0.5)
 
 
 class Gap(enum.Enum):
-    """Stands in a stream of payloads where some may have been lost."""
+    """A marker in a stream of payloads, at a place where payloads may have been lost."""
 
     MISSED = enum.auto()
 
@@ -111,7 +113,8 @@ class Publisher:
                     sent.set_result(None)
 
     def _next_batch(self) -> dict[Future[None], Payload] | None:
-        """The oldest payloads whose callers still wait. None ends an idle thread."""
+        """Take the oldest payloads whose callers still wait. Returns None if no payload came within
+        ``IDLE_SECONDS``, and the publishing thread then ends."""
         with self._changed:
             if not self._changed.wait_for(lambda: self._unsent, IDLE_SECONDS):
                 self._has_thread = False
@@ -157,7 +160,7 @@ class Receiver:
 
     @property
     def is_subscribed(self) -> bool:
-        """Whether its subscription stands, as far as it knows."""
+        """Whether the receiver has subscribed, and has seen no error since."""
         return self._has_subscribed and self._error is None
 
     def start(self) -> Future[None]:
@@ -178,10 +181,11 @@ class Receiver:
             await asyncio.wrap_future(attempt)
 
     def check(self) -> None:
-        """Raise the last error, if no attempt has ever succeeded, or the store is closed."""
+        """Raise the last error in two cases: no attempt to subscribe has ever succeeded, or the
+        store is closed."""
         error = self._error
         if error is not None and (isinstance(error, HandleError) or not self._has_subscribed):
-            # Many calls raise one error, whose traceback would grow with each.
+            # Many calls raise this same exception object, and its traceback would grow with each.
             raise error.with_traceback(None)
 
     def stop(self) -> None:
@@ -198,7 +202,7 @@ class Receiver:
                 last = self._error
                 self._error = error
                 is_final = isinstance(error, HandleError)
-                # A store that is closed after use is how every process ends.
+                # Every process closes its store when it ends, so that is not logged as an error.
                 is_shutdown = isinstance(error, ClosedError) and self._has_subscribed
                 if type(error) is not type(last) and not is_shutdown:
                     log.error("cannot receive messages on %r: %s", self._channel, error)
@@ -272,7 +276,8 @@ class Mailbox:
         return bool(self._waiters)
 
     def put(self, item: Payload | Gap) -> bool:
-        """Append an item, or ``MISSED`` if the queue is full. Returns whether an overflow began."""
+        """Append an item, or ``MISSED`` if the queue is full. Returns True only for the first of a
+        run of items that are dropped because the queue is full."""
         with self._lock:
             is_full = len(self._items) >= self._capacity or self.size >= self._size_max
             overflows = is_full and item is not MISSED

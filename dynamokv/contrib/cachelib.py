@@ -6,12 +6,15 @@ Rules:
     - A key or prefix that the store would refuse is replaced by its SHA-256. Long keys are common,
       because they contain URLs.
     - Integers are stored as they are, so that the ring can add to them. The serializer encodes all
-      other values. A dict is a session that ``import --for flask-session`` has stored.
+      other values. A stored dict is an exception: it is a session that the command ``import --for
+      flask-session`` has written, and is returned as it is.
     - Errors of the store are raised, as by ``RedisCache``. A hidden error would log a user out.
-    - A value over 1 MiB is split over several keys (``api/large``). One over 32 MiB is not cached.
-      For a session, that raises an error, because Flask-Session ignores the result of ``set``.
-    - What ``set`` stores may be evicted, except for integers and sessions. If it finds no room, it
-      is not cached. What ``add`` stores is never evicted, because it may be a lock.
+    - A value over 1 MiB is split over several keys (``api/large``). A value over 32 MiB is not
+      cached, and ``set`` returns False. A session over 32 MiB raises an error instead, because
+      Flask-Session ignores the result of ``set``.
+    - What ``set`` stores may be evicted, except for integers and sessions. If the ring has no room
+      for an evictable value, the value is not cached. What ``add`` stores is never evicted, because
+      it may be a lock.
 """
 
 from __future__ import annotations
@@ -44,7 +47,8 @@ _KEY_BYTES_MAX: Final = 1024
 _BUCKET_NAME_BYTES_MAX: Final = 64
 """The documented limits of the store."""
 
-# The caches of this process, so that ``clear`` is refused if another has its ring and prefix.
+# All caches of this process. ``clear`` looks here for another cache with the same ring and prefix,
+# and refuses to run if there is one, because it would empty that cache too.
 CACHES: Final = Adapters("key_prefix (CACHE_KEY_PREFIX in Flask-Caching)")
 
 
@@ -185,9 +189,9 @@ class DynamoKVCache(BaseCache):
         return _key(key) in self._bucket
 
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
-        """Store a value, and return True. If the value is over 32 MiB, or may be evicted and finds
-        no room, delete the key instead, and return False. A session over 32 MiB raises
-        ``ValueTooLarge``."""
+        """Store a value, and return True. If the value cannot be cached, delete the key instead,
+        and return False. That happens if the value is over 32 MiB, or if it is evictable and the
+        ring has no room for it. A session over 32 MiB raises ``ValueTooLarge``."""
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             self.delete(key)
@@ -205,8 +209,8 @@ class DynamoKVCache(BaseCache):
         return True
 
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
-        """Store a value if the key does not exist, and return whether it was stored. It is never
-        evicted."""
+        """Store a value if the key does not exist, and return whether it was stored. The value is
+        never evicted."""
         seconds = self._normalize_timeout(timeout)
         if seconds < 0:
             return not self.has(key)
@@ -258,7 +262,8 @@ class DynamoKVCache(BaseCache):
         return True
 
     def _is_twin(self, other: object) -> bool:
-        """Whether another cache is known to be meant for the same entries."""
+        """Whether another cache is meant to share this cache's entries, so that ``clear`` may empty
+        both. A subclass can override this."""
         return False
 
     def inc(self, key: str, delta: int = 1) -> int:
@@ -272,7 +277,8 @@ class DynamoKVCache(BaseCache):
 
 
 def _seconds(timeout: int | str | timedelta) -> int:
-    """A timeout in seconds. cachelib takes no text, and its older releases no ``timedelta``."""
+    """A timeout in seconds. Text and ``timedelta`` are converted here, because cachelib accepts no
+    text, and its older releases accept no ``timedelta``."""
     return ceil(cache_timeout(timeout)) if isinstance(timeout, (str, timedelta)) else timeout
 
 
@@ -281,7 +287,8 @@ def _key(key: object) -> bytes:
 
 
 def _fitted(name: str, most: int) -> bytes:
-    """The name in UTF-8, or its hash if that is empty or too long. The hash follows the byte 0xFF,
-    which UTF-8 never has, so no short name can collide with a hashed one."""
+    """The name in UTF-8, or its hash if the name is empty or longer than ``most`` bytes. The hash
+    is prefixed with the byte 0xFF, which never occurs in UTF-8, so no short name can collide with a
+    hashed one."""
     data = name.encode("utf-8", "surrogatepass")
     return data if 0 < len(data) <= most else b"\xff" + sha256(data).digest()

@@ -11,12 +11,13 @@ Rules:
     - A caller's timeout bounds all reads and retries of its wait (``celery_waits``).
     - An exception that a signal handler raises, such as that of the soft time limit, propagates
       unchanged. It is not reported as a failure of the serializer or of a chord.
-    - A result over 1 MiB is a large entry (``api/large``), and one over 32 MiB fails its task. A
-      failure over that limit is stored without its details. Otherwise the task would stay pending,
-      and its caller would wait for ever.
-    - What a worker stores is retried through an outage, whatever ``result_backend_always_retry``
-      says. Nobody else would learn of the error: the task would stay pending, or its chord stall.
-      Other calls have a caller who gets the error, so they are retried only with that setting.
+    - A result over 1 MiB is split over several keys (``api/large``). A result over 32 MiB makes its
+      task fail. If a task's exception and traceback exceed that limit, a short error is stored in
+      their place. Otherwise the task would stay pending, and its caller would wait for ever.
+    - A worker's writes are retried through an outage, whatever ``result_backend_always_retry``
+      says. If the worker gave up, nobody would learn of it: the task would stay pending, or its
+      chord would stall. Other calls have a caller who gets the error, so they are retried only with
+      that setting.
     - The URL is shown without its parameters, because one of them may be the ring's secret.
 """
 
@@ -75,14 +76,15 @@ STARTED_LATE: Final = (
 BUCKET: Final = "celery"
 
 _KEYS_AT_ONCE: Final = 256
-"""The keys in one read of many. Each read is retried alone, and is quick enough for a deadline."""
+"""The most keys that ``mget`` reads in one batch. Each batch is retried by itself, and is small
+enough to be read within a caller's deadline."""
 
 _is_storing: Final = ContextVar("is_storing", default=False)
 
 
 @contextmanager
 def _storing() -> Iterator[None]:
-    """The block stores the outcome of a task, so its calls are retried."""
+    """Mark the calls in this block as storing the outcome of a task, so that they are retried."""
     outer = _is_storing.get()
     try:
         _is_storing.set(True)
@@ -101,17 +103,19 @@ def _storing() -> Iterator[None]:
 class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has no annotations
     """Stores the results of Celery's tasks in a ring: ``result_backend = "dynamokv://host:7401"``.
 
-    During an outage, a worker retries until it has stored a task's state and counted a chord's
-    part. So do the calls of a running task. ``result_backend_max_retries`` bounds that.
+    During an outage, a worker retries until it has stored a task's state, and has recorded the end
+    of a task that belongs to a chord. The calls that a running task makes to the backend are
+    retried too. ``result_backend_max_retries`` limits the number of retries.
 
-    ``get(timeout=...)`` also holds during an outage, but gives each read at least one second. Even
-    without ``result_backend_always_retry``, it survives an outage of up to 20 seconds that begins
-    after its first read. With that setting, only ``result_backend_max_retries`` bounds the retries
-    of ``state`` and ``ready()``.
+    ``result.get(timeout=...)`` keeps its timeout even during an outage, except that each read gets
+    at least one second. Even without ``result_backend_always_retry``, ``get`` survives an outage of
+    up to 20 seconds that begins after its first read. With that setting, ``result.state`` and
+    ``result.ready()``, which have no timeout, retry up to ``result_backend_max_retries`` times.
 
-    A chord's header that is a generator is unrolled before its first task is sent. A chord expires
-    ``result_expires`` after its latest part. If another part ends within a day after that, the body
-    fails with ``ChordError``, where with Redis it stays pending.
+    If a chord's header is a generator, it is read to its end before the first task is sent. A chord
+    expires when none of its header's tasks has ended for ``result_expires``. If one of them ends
+    within a day after that, the chord's body fails with ``ChordError``. With Redis, the body would
+    stay pending.
 
     Args:
         app: the Celery application. ``result_backend_transport_options["dynamokv"]`` may hold
@@ -140,7 +144,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             self.failure_expires = self.prepare_expires(seconds, float)
         settings = (app.conf.result_backend_transport_options or {}).get("dynamokv", {})
         self.store = store_of(_with_commas(url or ""), **settings)
-        # Results are no cache: with ``is_lasting``, a large one stays even if nobody reads it.
+        # Unlike a cache entry, a large result must stay even if nobody reads it: ``is_lasting``.
         self._bucket = LargeBucket(self.store.atomic(BUCKET), is_lasting=True)
         # Celery makes its backend at the first use, which may be the sending of the first task.
         callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(None))
@@ -193,23 +197,25 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def _read(self, call: Callable[[], T]) -> T:
         """Run a read within the deadline of the current wait, if there is one. ``wait.read`` also
-        retries during a short outage. With ``always_retry``, the callers do the retrying."""
+        retries during a short outage. With ``always_retry``, the callers of this method retry
+        instead, so the read goes through ``wait.run``, which does not."""
         wait = current_wait.get()
         if wait is None:
             return call()
         return wait.run(call) if self.always_retry else wait.read(call)
 
     def encode(self, data: Any) -> Any:
-        """Serialize a value. For one that is far too large, return a stand-in that writes
-        refuse."""
+        """Serialize a value. If the value is far too large, return a placeholder instead. Writing
+        that placeholder raises ``ValueTooLarge``."""
         return encoded(self._serialize, data)
 
     def _serialize(self, data: Any) -> Any:
         """Celery's ``encode``, which first raises ``ValueTooLarge`` for data that cannot fit. It
         also unwraps the exception of a signal handler, which kombu would report as its own."""
         if self.serializer in ("json", "msgpack"):
-            # Compression may make a large value fit. Then only a value whose shared parts would be
-            # encoded too often is refused here.
+            # Compression may make a large value fit. So with compression, a value is refused here
+            # only if it refers to the same objects so often that encoding them all would take too
+            # much.
             check = check_repeats if self.app.conf.get("result_compression") else check_size
             check(data, BYTES_MAX)
         try:
@@ -286,7 +292,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return super()._store_result(task_id, short, state, request=Context())
 
     def get_task_meta(self, task_id: str, cache: bool = True) -> Any:
-        """Return the state and result of a task. Within ``get``, its timeout applies."""
+        """Return the state and result of a task. If ``result.get(timeout=...)`` is the caller, that
+        timeout applies to this read."""
         with (current_wait.get() or ResultWait(timeout_of_caller())).applied():
             return super().get_task_meta(task_id, cache)
 
@@ -334,7 +341,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
                     reported = repr(meta)  # Two copies of an exception are not equal.
                     on_message(meta)
                 if on_interval:
-                    on_interval()  # Also when ready, as with Redis: it raises a parent's error.
+                    on_interval()  # As with Redis, even if ready: it raises a parent task's error.
             if meta["status"] in states.READY_STATES:
                 return meta
             pause = wait.within(interval)
@@ -400,8 +407,8 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             if not task._cache:
                 unready.setdefault(task.id, []).append(task)
         # Celery would wait for a nested group without a timeout. So such a group is yielded only
-        # when it ``is_decided``: its tasks are ready, or one of them or of their parents has
-        # failed.
+        # when it ``is_decided``. That is when all its tasks are ready, or when one of its tasks or
+        # of their parent tasks has failed.
         singles = set()
         nested = []
         for member in result.results:
@@ -461,13 +468,14 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             while not self._finish(chord, body()):
                 log.warning("the lock of chord %s was lost, and is taken again", request.group)
         except ChordError as error:
-            # The chord's lock is free by now. It must be: an error callback may send the chord
-            # again.
+            # The chord's lock has been released by now. That is necessary, because an error
+            # callback may send the chord again, which takes the lock.
             log.exception("Chord %r raised: %r", request.group, error)
             self.chord_error_from_stack(body(), error)
 
     def _finish(self, chord: Chord, body: Any) -> bool:
-        """Send the body and end the chord, if it is complete. False if the lock was lost before."""
+        """If the chord is complete, send its body and delete its keys. Returns False if the chord's
+        lock was lost before that, so that the caller tries again."""
         with chord.locked() as lock:
             try:
                 results = _joined(chord)
@@ -502,8 +510,9 @@ def _raise_interrupt(error: Exception) -> None:
 
 
 def _joined(chord: Chord) -> list[Any] | None:
-    """The results of a chord, or None if it is incomplete or has ended. An outage leaves the chord
-    open for the next delivery. What cannot be decoded fails it."""
+    """The results of a chord, or None if it is incomplete or has ended. A result that cannot be
+    decoded fails the chord. An outage does not: its error propagates, and the chord stays open
+    until Celery delivers the part again."""
     try:
         return chord.results()
     except (DecodeError, ContentDisallowed) as error:
@@ -511,8 +520,8 @@ def _joined(chord: Chord) -> list[Any] | None:
 
 
 def _end(chord: Chord) -> None:
-    """Delete the keys of a finished chord, and only log an outage. After an error here, Celery
-    would report the part again, and the body would run twice."""
+    """Delete the keys of a finished chord. An outage is logged and not raised, because after an
+    error here, Celery would report the part again, and the body would run twice."""
     try:
         chord.end()
     except TRANSIENT as error:

@@ -3,8 +3,10 @@
 Rules:
     - The deadline covers connecting, reading, watching and the pauses between retries. Connecting
       and watching may take longer than any timeout that they are given, so a call with a deadline
-      runs on a thread of its own. It only reads, and ends by itself if its caller has given up.
-    - Celery passes no timeout down to a backend's reads, so the wait is a context variable.
+      runs on a thread of its own. If the caller gives up, that thread is left to end by itself,
+      which is safe because it only reads.
+    - Celery passes no timeout down to a backend's reads, so they find the deadline in the context
+      variable ``current_wait``.
     - Once a wait has had its first answer, it survives a short outage of the ring, just as a wait
       on Redis's backend survives a reconnection.
 """
@@ -40,7 +42,8 @@ ANSWER_SECONDS: Final = 1.0
 """A call gets at least this long, so that ``get(timeout=0)`` returns a result that is ready."""
 
 OUTAGE_SECONDS: Final = 20.0
-"""The outage that a wait outlasts. Celery reconnects to Redis 20 times, a second apart."""
+"""The longest outage that a wait survives. It matches Celery's backend for Redis, which reconnects
+20 times, a second apart."""
 
 RETRY_SECONDS: Final = 0.5
 """The pause between the reads of a wait in such an outage."""
@@ -57,7 +60,8 @@ class ResultWait:
 
     @contextmanager
     def applied(self) -> Iterator[None]:
-        """Make this the wait of all reads within the block. The block must not yield."""
+        """Apply this wait's deadline to all reads within the block. The block must not contain a
+        ``yield``, or the deadline would also apply to the code that consumes the generator."""
         outer = current_wait.get()
         try:
             current_wait.set(self)
@@ -115,13 +119,14 @@ class ResultWait:
 
 
 class NestedGroup:
-    """A group within a group that is being joined.
+    """A group of tasks, nested in another group whose results a caller waits for.
 
-    Celery waits for its tasks without a timeout. So it is handed to Celery only when they are
-    ready, or when a failure among them or their parents means that they may never be.
+    Celery waits for the tasks of a nested group without a timeout. So the group is handed to Celery
+    only when all its tasks are ready, or when one of them or of their parent tasks has failed, so
+    that they may never be ready.
 
     Attributes:
-        watched: the ids of the tasks that decide this.
+        watched: the ids of the group's tasks and their parents whose outcomes were still unknown.
     """
 
     def __init__(self, group: Any) -> None:
@@ -146,7 +151,7 @@ class NestedGroup:
 
     @property
     def is_decided(self) -> bool:
-        """Whether Celery may have the group now."""
+        """Whether the group may be handed to Celery: its tasks are ready, or there is a failure."""
         return not self._unready
 
     def note(self, task_id: str, state: str) -> None:
@@ -164,7 +169,8 @@ def timeout_of_caller() -> float | None:
     """The timeout of the ``AsyncResult.get`` that this thread is in, if any.
 
     For the result of a chain or chord, ``get`` reads the states of the earlier tasks before it
-    tells the backend its timeout. Only its frame has the timeout by then.
+    tells the backend its timeout. During those reads, the timeout can be found only among the local
+    variables of ``get``, so this looks for its frame on the stack.
     """
     code = inspect.unwrap(AsyncResult.get).__code__
     frame = inspect.currentframe()

@@ -1,8 +1,9 @@
 """A channel layer for Django Channels, on the ring of a cache: ``docs/libraries/websockets.md``.
 
-Each message is published on one pub/sub channel of the ring, to which all processes listen. A
-*named* channel has a fixed name, and any worker may receive on it. All others were made by
-``new_channel``, and belong to one process.
+Django Channels addresses each message to a *channel*, or to a group of channels. A *named* channel
+has a fixed name, and any worker may receive on it. All other channels were made by ``new_channel``,
+and belong to one process. Whatever its address, each message travels over the same pub/sub channel
+of the ring, to which all processes listen.
 
 Rules:
     - As in the pub/sub layer of channels_redis, a channel and its groups live in the process that
@@ -62,15 +63,15 @@ with extra("channels"):
 __all__ = ["DynamoChannelLayer"]
 
 GROUPS_BUCKET: Final = "channels:groups"
-"""Has a set of groups for each named channel. Its key is the layer's prefix, a space, and the
-channel."""
+"""The bucket with the set of groups of each named channel. A key consists of the layer's prefix, a
+space, and the name of the channel."""
 
 CHANGES_BUCKET: Final = "channels:changes"
 """For each channel from ``new_channel``, the changes that other processes have made to its groups.
-The keys have the same form."""
+The keys have the same form as in ``GROUPS_BUCKET``."""
 
 CHANGES_MAX: Final = 1000
-"""How many earlier changes of a channel stay when one is stored."""
+"""When a change to a channel's groups is stored, at most this many earlier changes are kept."""
 
 
 @traced(others="send group_send group_add group_discard flush", store=None)
@@ -79,8 +80,9 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     Any thread and event loop may use it. The arguments are the keys of ``CONFIG``.
 
     The groups of named channels are stored in the set bucket ``channels:groups``, so they also
-    apply to a ``runworker`` that starts later. Changes that a process makes to the groups of
-    another one's consumer are stored in the bucket ``channels:changes``, so they outlast a pause.
+    apply to a ``runworker`` that starts later. If a process changes the groups of a consumer in
+    another process, the change is stored in the bucket ``channels:changes``. So the other process
+    learns of the change even if it was paused and has missed the message.
 
     Args:
         cache: the alias in ``CACHES`` of the ``DynamoCache`` whose ring the layer uses.
@@ -89,8 +91,9 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         channel_capacity: the capacities of channels whose names match a glob or a compiled regex.
         expiry: seconds for which a channel keeps its messages and groups after its consumer has
             ended, or a ``receive`` was cancelled.
-        group_expiry: the same for a channel on which ``receive`` is not called for another reason,
-            and for stored groups and changes.
+        group_expiry: seconds for which a channel keeps its messages and groups if ``receive`` is
+            not called on it for any other reason. Stored groups and changes also expire after this
+            time.
         missed_type: if given, a channel gets the message ``{"type": missed_type}`` where it may
             have missed messages.
 
@@ -162,7 +165,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         local = self._local.get()
         own = local.open(channel)
         local.listener.start()
-        # The first ``receive`` on a named channel adds it to its stored groups.
+        # At the first ``receive`` on a named channel, the channel joins the groups that the ring
+        # has stored for it.
         if is_named(channel) and not own.is_received:
             await local.listener.started()
             own = local.open(channel)
@@ -180,7 +184,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         self.require_valid_channel_name(channel)
         own = (await self._listening()).open(channel)
         task = asyncio.current_task()
-        # Channels never says that a consumer has ended. The end of this task is a sign of it.
+        # Channels never says that a consumer has ended. So remember the task that has made the
+        # channel: when that task ends, the consumer has probably ended.
         own.maker = None if task is None else weakref.ref(task)
         return channel
 
@@ -194,7 +199,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         await self._change(GROUP_ADD, group, channel)
 
     async def group_discard(self, group: str, channel: str) -> None:
-        """Remove a channel from a group, if it is in it. Otherwise like ``group_add``."""
+        """Remove a channel from a group, if it is in the group. Raises as ``group_add`` does."""
         self._check_names(group, channel)
         await self._change(GROUP_DISCARD, group, channel)
 
@@ -254,8 +259,9 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     async def _in_turn(
         self, local: LocalChannels, channel: str, change: Callable[[], None]
     ) -> None:
-        """Apply a change after the messages that have been sent, and before all later ones. Without
-        the ring there is no such order, and it is applied at once."""
+        """Apply a change of groups after the messages that have been sent, and before all later
+        ones. If the ring cannot be reached, that order cannot be established, and the change is
+        applied at once."""
         # The marker is a payload that this process publishes among the messages. Its own listener
         # applies the change when the marker comes back.
         marker = local.postpone(channel, change)
@@ -287,9 +293,10 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         try:
             return encode_value(message, CBOR)
         except (SerializationError, ValueTooLarge):
-            # The message may be refused only for a detail, such as the zone of a time. A ring whose
-            # upgrade is not finished drops such details, and so takes the message. Asking whether
-            # the ring is in that state waits for the store to open, so it is done only here.
+            # The message may be refused only for a detail, such as the time zone of a datetime.
+            # While a ring's upgrade is unfinished, such details are dropped instead, and the
+            # message is accepted. To ask whether the ring is upgrading, we must wait for the store
+            # to open, so we ask only after the encoding has failed.
             without_details = encode_value(message, CBOR, is_upgrading=lambda: True)
             if await asyncio.to_thread(self._is_upgrading):
                 return without_details

@@ -4,10 +4,12 @@ Such caches would share their keys, so ``clear()`` of one would empty both. Such
 receive each other's messages. ``contrib.sharing`` explains how the mistake comes about.
 
 Rules:
-    - A system check reports them. It opens no store, because the ring may be down.
+    - One of Django's system checks reports the mistake. The check opens no store, because the ring
+      may be down.
     - Web servers run no checks. So the first use of such a cache or layer raises the same error.
-    - Two aliases of one cache may be intended. Silencing the check says so, and allows their use.
-    - A backend that cannot be loaded is left out. Its first use reports that.
+    - A project may want two aliases for the same cache. If it silences the check, the use of those
+      caches raises no error either.
+    - A backend that cannot be loaded is not checked. Its first use reports why it cannot be loaded.
 """
 
 from __future__ import annotations
@@ -48,8 +50,8 @@ def refuse_shared_cache(source: Any, prefix: str) -> None:
 
 
 refuse_shared_cache_once: Final = lru_cache(refuse_shared_cache)
-"""``refuse_shared_cache``, but only once for arguments that pass. Django may make a cache object
-for each request."""
+"""``refuse_shared_cache``, which is not repeated for arguments that have passed once. That saves
+time, because Django may make a new cache object for each request."""
 
 setting_changed.connect(lambda **_: refuse_shared_cache_once.cache_clear(), weak=False)
 
@@ -92,7 +94,8 @@ def _about_caches(aliases: list[str]) -> checks.CheckMessage:
 
 
 def _caches() -> dict[str, tuple[Any, str]]:
-    """By alias, each dynamokv cache's *source*, from which it gets its store, and its prefix."""
+    """Maps the alias of each dynamokv cache to its ``Source`` (the object that opens its store) and
+    its ``KEY_PREFIX``."""
     found = {}
     for alias, _ in _ours(caches.settings, "django.cache"):
         with ignoring(Exception):
@@ -113,8 +116,9 @@ def _layers() -> dict[str, tuple[Any, str]]:
 
 
 def _ours(entries: Mapping[str, Any], module: str) -> Iterator[tuple[str, Any]]:
-    """The entries whose ``BACKEND`` is a class of this adapter's module, or a subclass. Classes are
-    compared by that name, because those modules import this one."""
+    """The entries whose ``BACKEND`` is a class from ``dynamokv.contrib.<module>``, or a subclass of
+    one. Classes are recognised by the name of their module. That module cannot be imported here,
+    because it imports this one."""
     for alias, entry in entries.items():
         modules = set()
         with ignoring(Exception):

@@ -7,7 +7,8 @@ expires after its ``timeout``, as code that was written for Redis expects.
   still has the version that it read. So a holder whose lock has expired cannot change the lock of
   the next one.
 - A waiter polls, as with Redis, and a release ends its sleep early.
-- Errors of the ring are always raised. An ignored error would look like another holder.
+- Errors of the ring are always raised. If one were ignored, the caller would conclude that someone
+  else holds the lock.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ class LockNotOwnedError(LockError):
     """A lock of the cache has expired, and may have another holder."""
 
 
-# This lists the methods that tracing wraps. ``store=None``: no attribute holds the lock's bucket.
+# The decorator lists the methods that are traced. It gets ``store=None``, because the lock has no
+# attribute that holds a store or bucket, only a function that returns one.
 @traced(reads="locked owned", others="acquire release do_release extend reacquire", store=None)
 class CacheLock:
     """A lock from ``DynamoCache.lock``, which describes the arguments. Not reentrant."""
@@ -104,7 +106,7 @@ class CacheLock:
         self._forget(token)
 
     def do_release(self, expected_token: str | bytes) -> None:
-        """Free the lock that was acquired with this token, also by another process.
+        """Free the lock that was acquired with this token, even if another process acquired it.
 
         Raises:
             LockNotOwnedError: it has expired, or has another token.

@@ -1,10 +1,11 @@
 """The middleware that answers ``/readyz`` and ``/livez`` for all dynamokv caches of a site.
 
 Rules:
-    - It is first in ``MIDDLEWARE``, and never asks for the request's host. A probe comes by plain
-      HTTP to an IP address, which ``ALLOWED_HOSTS`` would refuse, and ``SECURE_SSL_REDIRECT`` would
-      answer with a redirect, which Kubernetes takes for success.
-    - A probe does not wait for a join, because it occupies a worker meanwhile.
+    - The middleware is first in ``MIDDLEWARE``, and never asks for the request's host. A probe
+      comes by plain HTTP to an IP address. ``ALLOWED_HOSTS`` would refuse that address.
+      ``SECURE_SSL_REDIRECT`` would answer with a redirect, which Kubernetes takes for success.
+    - A probe does not wait until the member has joined its ring, because a waiting probe would
+      occupy a worker of the web server.
     - The reason why a host is not ready names addresses and paths, and the site is public. So a
       response includes the reason only if the settings ask for that, and the request has not come
       through a proxy.
@@ -56,7 +57,7 @@ vars(probes).update(sync_capable=True, async_capable=True)
 def _probe(request: Any) -> Any:
     query = request.META.get("QUERY_STRING", "")
     if request.path_info.startswith("/livez"):
-        found = web.liveness(None)  # a server retries its member, so a restart would not help
+        found = web.liveness(None)  # always alive: a server retries its member without a restart
     elif getattr(settings, "DYNAMOKV_PROBE_DETAILS", False) and not _is_forwarded(request):
         found = _readiness(query)
     else:
@@ -71,7 +72,7 @@ def _is_forwarded(request: Any) -> bool:
 
 
 def _readiness(query: str) -> web.Response:
-    """The worst answer of all caches. A site without one of ours waits for nothing."""
+    """The worst readiness among the site's dynamokv caches. A site without any is always ready."""
     try:
         answers = [
             web.answer("/readyz", {"status": source.status()}, query) for source in sources()

@@ -1,7 +1,7 @@
 """Detect configuration mistakes: options of other cache backends, and misplaced options.
 
-The library's own messages know nothing of Django. They would answer ``TIMEOUT`` with "did you mean
-request_timeout?", and a Redis URL with the advice to connect to that port.
+The general error messages for settings know nothing of Django. They would answer ``TIMEOUT`` with
+"did you mean request_timeout?", and a Redis URL with the advice to connect to Redis's port.
 """
 
 from __future__ import annotations
@@ -48,13 +48,14 @@ def check(location: object, params: Mapping[str, Any]) -> None:
         if name not in OF_THE_RING and name not in OF_THE_BACKEND and (cure := _cure(str(name))):
             raise ConfigError(f"OPTIONS of a cache: unknown option {name}; {cure}")
     for name in params:
-        # Django itself reads "timeout" in both cases.
+        # "timeout" is allowed here: Django itself reads it, as well as "TIMEOUT".
         if name in OF_THE_BACKEND or (name in OF_THE_RING and name != "timeout"):
             raise ConfigError(f"the setting {name} of a cache is misplaced: move it into OPTIONS")
 
 
 def default_timeout(params: Mapping[str, Any], of_django: float | None) -> float | None:
-    """``TIMEOUT`` in seconds. Django silently takes 300 for ``"1h"`` or a ``timedelta``."""
+    """The cache's ``TIMEOUT`` in seconds. ``of_django`` is Django's own reading of it, which is
+    used only for a number or None: Django silently turns ``"1h"`` or a ``timedelta`` into 300."""
     given = params.get("timeout", params.get("TIMEOUT"))
     if given is None or isinstance(given, (int, float)):
         return of_django
@@ -65,7 +66,8 @@ def default_timeout(params: Mapping[str, Any], of_django: float | None) -> float
 
 
 def _check_location(location: object) -> None:
-    """No message repeats the location, because it may hold a password."""
+    """Refuse a path, or the URL of another cache server, as ``LOCATION``. No message repeats the
+    location, because it may hold a password."""
     for part in location if isinstance(location, (list, tuple)) else [location]:
         if re.match(r"(redis|rediss|valkey|valkeys|unix|memcached)://", str(part)):
             raise ConfigError(

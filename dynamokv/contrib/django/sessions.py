@@ -6,8 +6,8 @@ A session is recognised by the prefix of its key: that of one of Django's two en
 - The engine ``cache`` treats any error of ``get`` as "no such session", and the middleware then
   deletes the cookie: a permanent logout. So ``get`` returns an ``UnreadSession``, which raises the
   error later, where the engine does not catch it.
-- The engine ``cached_db`` has each session in the database too. So errors of reading and writing
-  the copy are always ignored.
+- The engine ``cached_db`` has each session in the database too, and the cache has only a copy. So
+  errors of reading and writing that copy are always ignored.
 - A failed ``delete`` is never ignored. The session would outlive its logout.
 """
 
@@ -27,7 +27,8 @@ COPY: Final = "django.contrib.sessions.cached_db"
 
 
 def is_session(key: object) -> bool:
-    """Whether the key belongs to either engine, or to a subclass of one."""
+    """Whether the key holds a session of the engine ``cache`` or ``cached_db``, or of a
+    subclass."""
     return isinstance(key, str) and (key.startswith(SESSION) or _own_engine_of(key) is not None)
 
 
@@ -43,8 +44,9 @@ def is_copy(key: object) -> bool:
 
 
 def _own_engine_of(key: str) -> type | None:
-    """The project's ``SessionStore``, if the key has its prefix. An engine that is not imported yet
-    has no sessions, and importing it here could load models before Django is ready for them."""
+    """The ``SessionStore`` class of the project's session engine, if the key has that class's
+    prefix. An engine that is not imported yet has no sessions, and importing it here could load
+    models before Django is ready for them."""
     module = sys.modules.get(settings.SESSION_ENGINE) if settings.configured else None
     engine = getattr(module, "SessionStore", None)
     prefix = getattr(engine, "cache_key_prefix", None)

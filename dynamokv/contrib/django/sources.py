@@ -6,8 +6,8 @@ cache objects with equal settings share one ``Source``, which opens the store.
 Rules:
     - Only a process that serves requests may run the member of its host. If a management command
       ran it, the member would stop when that command ends.
-    - Such a process opens its store in the background, and a request waits only briefly for it: a
-      worker that waited long would be killed by its web server.
+    - A process that serves requests opens its store in the background. A request waits only briefly
+      for the store, because a worker that waited long would be killed by its web server.
     - Tests get a ring of their own in each process, whatever the settings say.
 """
 
@@ -44,8 +44,9 @@ _IN_MIGRATE: Final = (
 )
 
 GRACE_SECONDS: Final = 1.0
-"""A call waits this much longer than the attempt to open the store may take. It then raises that
-attempt's error, which names the cause, instead of a general timeout."""
+"""A call waits this much longer than an attempt to open the store may take. So if the attempt
+fails, the call can raise the attempt's own error, which names the cause, instead of a general
+timeout."""
 
 PROBE_SECONDS: Final = 2.0
 """In a worker that is younger than this, a probe waits for the store to open. Otherwise a probe
@@ -82,8 +83,8 @@ class Source(ABC):
         """The store. Raises the error of the opening if it failed; the next call retries.
 
         Args:
-            hurried: whether the caller would ignore that error. Then it waits for the first attempt
-                only.
+            hurried: whether the caller would ignore that error. A hurried caller waits only during
+                the first attempt to open the store, and not during later attempts.
         """
         return self._ring_of_tests() if self._is_isolated() else self._store(hurried)
 
@@ -92,11 +93,13 @@ class Source(ABC):
         return forks.origin() in self._of_tests if self._is_isolated() else self._is_open()
 
     def status(self) -> Status:
-        """The status of the store, for a probe. Raises why the store is not open."""
+        """The status of the store, for a health probe. If the store cannot be opened, this raises
+        the error that says why."""
         return cast("Client | dynamokv.Node", self.store(hurried=True)).status()
 
     def config(self) -> ClientConfig | NodeConfig:
-        """The settings with which a command reaches the ring, as a client or by attaching."""
+        """The settings with which ``manage.py dynamokv`` reaches the ring. They are those of a
+        client, or of the shared member to which the command attaches."""
         handle = self._ring_of_tests() if self._is_isolated() else self._handle()
         if isinstance(handle, Client):
             return handle.config
@@ -106,7 +109,8 @@ class Source(ABC):
 
     @abstractmethod
     def known_store(self) -> BlockingStore | None:
-        """The store that the settings name, without opening it. None if that takes an import."""
+        """The store that the settings name, without opening it. None if the settings give a dotted
+        path that has not been imported yet."""
 
     @abstractmethod
     def _handle(self) -> Client | dynamokv.Node: ...
@@ -126,7 +130,8 @@ class Source(ABC):
 
     def _ring_of_tests(self) -> dynamokv.Node:
         if (here := forks.origin()) not in self._of_tests:
-            # A finished configuration takes no seeds and no directory from the environment.
+            # With a ready-made ``NodeConfig``, ``join`` ignores the environment, whose seeds and
+            # directory may be those of a real ring.
             config = NodeConfig(partitions=TEST_PARTITIONS, engine="memory")
             node = dynamokv.join(config=config, secret=dynamokv.new_secret())
             if self._of_tests.setdefault(here, node) is not node:
@@ -135,7 +140,9 @@ class Source(ABC):
 
 
 class Lent(Source):
-    """The application's own handle, or its dotted path. It may be opened after the settings."""
+    """A source for ``OPTIONS["store"]``: the application's own handle, or the dotted path of that
+    handle. With a path, the application can open the handle after Django has loaded its
+    settings."""
 
     def __init__(self, store: BlockingStore | str, live_in_tests: bool) -> None:
         # A simulated store is not replaced in tests. It is recognised by having its own clock.
@@ -224,8 +231,8 @@ class Configured(Source):
             # A server may use the cache before ``start`` is called, or without any such call.
             if process.may_run_member(getattr(self.handle.config, "server", None)):
                 self._start()
-            # A hurried caller waits only until the first attempt's time is over, not a whole
-            # timeout.
+            # A hurried caller waits only until the first attempt to open the store is due to end.
+            # Any other caller waits for a whole timeout from now.
             since = self._began.get() if hurried else monotonic()
             try:
                 self._wait_until(since + self._timeout + GRACE_SECONDS)

@@ -1,15 +1,16 @@
 """A cache backend with the methods and the results of django-redis.
 
-It derives from ``DynamoCache``, and is a class of its own because some results differ. Most methods
-adapt the arguments or the result of the inherited one. They share three conventions:
+The backend derives from ``DynamoCache``, and is a class of its own because some methods return
+other results in django-redis than in Django. Most methods only adapt the arguments or the result of
+the method that they inherit. They share three conventions:
 
 - ``@command`` refuses a Redis ``client`` as an argument, and makes each error also an instance of
   the matching class of redis-py.
 - ``with self._ignoring()`` swallows an error of the ring under ``IGNORE_EXCEPTIONS``. The method
-  then reaches its final ``return None``. Where the key may be a session's, it is passed to
-  ``_ignoring``, because errors are always ignored for the sessions of the engine ``cached_db``, and
-  never for those of ``cache``.
-- A key is *made* if it has its prefix and version already, as from ``client.make_key``.
+  then reaches its final ``return None``. If the key may belong to a session, it is passed to
+  ``_ignoring``, because sessions have their own rule. Errors are always ignored for Django's
+  session engine ``cached_db``, and never for the session engine ``cache``.
+- A key is called *made* if ``client.make_key`` has already added its prefix and version.
 """
 
 from __future__ import annotations
@@ -57,9 +58,9 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
     library's version 7, with their arguments and results, and also ``hget`` and ``hgetall``. Both
     backends read each other's values, but ``DynamoCache`` reads no set, hash or sorted set.
 
-    If redis-py has been imported, an error is also an instance of its matching class: ``LockError``
-    or ``LockNotOwnedError``, ``ResponseError`` and ``DataError`` for a wrong call, and otherwise
-    ``ConnectionError``.
+    If redis-py has been imported, each error is also an instance of the matching class of redis-py.
+    For a lock, that is ``LockError`` or ``LockNotOwnedError``. A wrong call raises an error that is
+    both a ``ResponseError`` and a ``DataError``. A failure of the ring is a ``ConnectionError``.
 
     These things differ from django-redis:
 
@@ -74,23 +75,25 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
       and ``sdiff``, ``sinter`` and ``sunion`` with their ``store`` forms.
     - Concurrent calls of ``persist`` may all return True.
     - ``clear`` spares the caches that have another ``KEY_PREFIX``.
-    - The methods for hashes also take ``name=`` and ``key=``, as in django-redis 6. But as in 7,
-      the prefix and the version apply to the hash, and not to its fields.
-    - ``sscan`` returns all matches, and applies its pattern to the text and not to its pickle.
+    - The methods for hashes also take ``name=`` and ``key=``, as in django-redis 6. But as in
+      django-redis 7, the cache's key prefix and version apply to the hash, and not to its fields.
+    - ``sscan`` returns all matches at once. It matches its pattern against the text of each member,
+      and not against the member's pickle.
 
     Args:
         location: as for ``DynamoCache``.
         params: as for ``DynamoCache``. django-redis's serializers, ``REVERSE_KEY_FUNCTION``, and
-            its settings that ignore and log errors work too. Its own ``CLIENT_CLASS``, other than
-            ``HerdClient``, its ``COMPRESSOR`` and its options for pools, parsers and sentinels have
-            no effect. ``USERNAME``, ``PASSWORD``, ``SOCKET_TIMEOUT`` and ``SOCKET_CONNECT_TIMEOUT``
-            are refused, because they would protect nothing. The error names their replacements.
+            its settings that ignore and log errors work too. ``COMPRESSOR`` and the options for
+            pools, parsers and sentinels have no effect. Nor has a ``CLIENT_CLASS`` of django-redis,
+            except that ``HerdClient`` is refused. ``USERNAME``, ``PASSWORD``, ``SOCKET_TIMEOUT``
+            and ``SOCKET_CONNECT_TIMEOUT`` are refused, because they would protect nothing. The
+            error names their replacements.
 
     Raises:
         ConfigError: a setting is wrong; the message names it.
     """
 
-    _collection_type = list  # a set, a hash or a sorted set is stored as one
+    _collection_type = list  # a set, a hash or a sorted set is stored as a list
 
     def __init__(self, location: str | Iterable[str], params: dict[str, Any]) -> None:
         translated = options.translated(params.get("OPTIONS") or {})
@@ -102,8 +105,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
 
     @cached_property
     def client(self) -> CacheClient:
-        """Has the methods of the cache, and ``make_key``, ``make_pattern``, ``reverse_key``,
-        ``encode`` and ``decode``."""
+        """The counterpart of django-redis's ``cache.client``. It has the methods of the cache, and
+        also ``make_key``, ``make_pattern``, ``reverse_key``, ``encode`` and ``decode``."""
         return CacheClient(self)
 
     def validate_key(self, key: str) -> None:
@@ -141,7 +144,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
 
     @command
     def get_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
-        """A dict with the values of those keys that exist, and hold no collection."""
+        """A dict with the values of the keys that exist. Keys that hold a set, a hash or a sorted
+        set are left out."""
         return super().get_many(keys, version)
 
     @command
@@ -216,7 +220,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
     def delete(
         self, key: str, version: int | None = None, prefix: str | None = None
     ) -> bool | None:
-        """Delete a key, and return whether it existed. ``prefix``: another ``KEY_PREFIX``."""
+        """Delete a key, and return whether it existed. ``prefix`` replaces the cache's own
+        ``KEY_PREFIX`` for this call."""
         if prefix is None or is_made(key):
             return super().delete(key, version)
         name = self.key_func(key, prefix, self.version if version is None else version)
@@ -253,7 +258,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         ignore_key_check: bool = False,
     ) -> Any:
         """Add to a value, and return the sum. The expiry stays. A missing key raises
-        ``ValueError``. With ``ignore_key_check`` it counts from 0, and never expires."""
+        ``ValueError``. With ``ignore_key_check``, a missing key starts at 0 instead, and never
+        expires."""
         refuse_client(client)
         name = self._key(key, version)
         missing = ValueError(one_line(f"Key '{key}' not found"))
@@ -287,8 +293,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
 
     @command
     def incr_version(self, key: str, delta: int = 1, version: int | None = None) -> int | None:
-        """Move a value with its expiry to another version, and return that. Raises ``ValueError``
-        if there is no value."""
+        """Move a value with its expiry to the version that is ``delta`` higher, and return the new
+        version. Raises ``ValueError`` if there is no value."""
         old: int = self.version if version is None else version
         with self._ignoring():
             name = self._key(key, old)
@@ -432,8 +438,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         )
 
     def _own_methods(self) -> dict[str, Any]:
-        """The read methods as this class defines them. ``aget`` and its like read on the event loop
-        only while a project has not overridden or patched these."""
+        """The read methods as this class defines them. The async reads, such as ``aget``, run on
+        the event loop only if the project has not overridden or patched these methods."""
         return _OWN_METHODS
 
 

@@ -1,4 +1,7 @@
-"""``cache.client``. In django-redis it has the methods of the cache, and hands out raw clients."""
+"""Our version of django-redis's ``cache.client``.
+
+In django-redis, that object has the methods of the cache, and also hands out raw Redis clients.
+Ours has those methods too, but raises ``NoRedisClient`` when it is asked for a raw client."""
 
 from __future__ import annotations
 

@@ -29,8 +29,9 @@ class NoRedisClient(DynamoKVError, NotImplementedError):
 
 
 def wrong_type(data: Any, wanted: str) -> WrongType:
-    """The error for a key that holds ``data``. A collection is stored as a list that begins with
-    the name of its type. The text begins with ``WRONGTYPE``, by which code knows Redis's error."""
+    """The error for a call that needs the type ``wanted``, on a key that holds ``data``. A
+    collection is stored as a list that begins with the name of its type. The message begins with
+    ``WRONGTYPE``, because code for Redis recognises this error by that word."""
     found = data[0] if type(data) is list else "value"
     return WrongType(
         f"WRONGTYPE: the key holds a {found}, and this call needs a {wanted}: use another key, or "
@@ -81,7 +82,8 @@ def as_redis_errors() -> Iterator[None]:
 
 
 def _raise_for_redis(error: DynamoKVError) -> None:
-    """Raise a copy of the error that has the classes of redis-py too. Returns if none is needed."""
+    """Raise a copy of the error that is also an instance of the matching classes of redis-py. If no
+    such copy is needed, this returns, and the caller raises the error itself."""
     module = sys.modules.get("redis.exceptions")
     theirs = tuple(getattr(module, name) for name in _redis_names(error)) if module else ()
     if not theirs or isinstance(error, theirs):
@@ -109,7 +111,8 @@ def _redis_names(error: DynamoKVError) -> tuple[str, ...]:
 
 @cache
 def _combined(ours: type[DynamoKVError], theirs: tuple[type, ...]) -> type[DynamoKVError]:
-    """A subclass that is printed and pickled as ours."""
+    """A class that derives from our error class and from those of redis-py. Its instances are
+    printed and pickled like those of our class."""
     members = {
         "__module__": ours.__module__,
         "__repr__": ours.__repr__,

@@ -1,9 +1,9 @@
 """The hashes of django-redis. As in Redis, a field is a byte string, so 7 and "7" are the same.
 
-A hash is stored whole, as the value of one cache key. The base class reads it as a dict of fields
-and encoded values (``_members``). It changes it atomically by ``_put`` and ``_remove``, which
-return how many fields they have added or removed. ``@command`` lets a method take ``client=None``,
-and raise errors that are also those of redis-py.
+A hash is stored whole, as the value of one cache key. The methods build on three of the base class.
+``_members`` reads the hash as a dict of fields and encoded values. ``_put`` and ``_remove`` change
+the hash atomically, and return how many fields they have added or removed. ``@command`` lets a
+method take ``client=None``, and raise errors that are also those of redis-py.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class HashMethods(CollectionCache):
         """Whether a hash has this field."""
         return _name(field) in self._members(HASH, key, version)
 
-    # With django-redis, only the raw client reads the values.
+    # django-redis lacks the next two methods: there, only the raw Redis client can read values.
 
     @command
     def hget(self, key: str, field: HashField, version: int | None = None) -> Any:

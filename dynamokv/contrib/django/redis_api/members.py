@@ -2,8 +2,8 @@
 
 Redis compares members by their bytes. Here, the integer 2 is stored as a number, but an ``IntEnum``
 of that value goes through the cache's serializer. With JSON, Redis would get the text ``2`` for
-both, and hold them as one member. In a sorted set, django-redis serializes all members, so there
-the same happens with msgpack.
+both, and hold them as one member. In a sorted set, django-redis serializes even plain integers. So
+there the two are also one member with a binary serializer such as msgpack.
 
 So a serialized member that equals an integer is compared as that integer. But it keeps its stored
 bytes: a read returns the member as it was added.
@@ -20,8 +20,9 @@ SORTED_SET: Final = "sorted set"
 
 
 class SerializedInteger(int):
-    """A member that equals an integer, and is stored as these ``encodings``. A stored set may
-    have it under more than one."""
+    """A member of a set that is compared as an integer, but is stored in serialized form.
+    ``encodings`` has its stored forms. There can be several, because a stored set may contain the
+    same number in more than one form."""
 
     encodings: tuple[Any, ...]
 
@@ -34,11 +35,14 @@ class SerializedInteger(int):
 
 
 def merged(stored: dict[Any, Any], identify: Callable[[Any], Any]) -> dict[Any, Any]:
-    """A stored collection, in which members that ``identify`` makes equal have become one.
+    """The ``stored`` collection, with members merged into one if ``identify`` returns equal results
+    for them.
 
-    Of two scores of one member, the higher one counts, because a sorted set is stored in order.
+    If merged members have different scores, the last score wins. That is the highest, because a
+    sorted set is stored in order.
     """
-    # Each member is also in its value, because a dict does not return the key that it holds.
+    # Each value of ``found`` repeats its key, because a lookup in a dict does not return the key
+    # object that the dict holds, and we need that object's encodings.
     found: dict[Any, tuple[Any, Any]] = {}
     for data, value in stored.items():
         member = identify(data)

@@ -35,21 +35,24 @@ WITHOUT_EFFECT: Final = (
     "SENTINELS",
     "SENTINEL_KWARGS",
 )
-"""Options that change no result of a call. A password or a timeout is not among them: it is refused
-with the name of its replacement."""
+"""Options of django-redis that are accepted and ignored, because they change no result of a call.
+Options for a password or a timeout are not among them: those are refused, with an error that names
+their replacement."""
 
 PICKLE_PROTOCOL: Final = 5
-"""Members are compared as bytes, so all hosts must pickle them alike, whatever their Python."""
+"""The protocol is fixed, because the members of a set are compared by their pickled bytes. So all
+hosts must pickle them alike, whatever their version of Python."""
 
 _BINARY_INTEGER_BYTES_MAX: Final = 9
-"""An integer in msgpack or CBOR. Longer members are not decoded to see whether they are one."""
+"""The greatest length of an integer in msgpack or CBOR. A longer member of a sorted set cannot be
+such an integer, so it need not be decoded to find that out."""
 
 _PICKLE: Final = "django_redis.serializers.pickle.PickleSerializer"
 _PLAIN_CLIENTS: Final = ("DefaultClient", "ShardClient", "SentinelClient")
 
 
 def setting(name: str, default: Any) -> Any:
-    """A setting of the project. A cache can be made without one."""
+    """A Django setting, or ``default``. This also works if Django's settings are not configured."""
     with ignoring(ImproperlyConfigured):
         return getattr(settings, name, default)
     return default
@@ -79,7 +82,9 @@ def translated(given: dict[str, Any]) -> dict[str, Any]:
 
 
 def _serializer(chosen: Any, options: dict[str, Any]) -> Any:
-    """The classes of django-redis take the options. ``DynamoCache`` loads or refuses all others."""
+    """The serializer to pass on to ``DynamoCache``. A serializer class of django-redis needs the
+    cache's options as an argument, so it is instantiated here. Any other serializer is passed on,
+    and ``DynamoCache`` loads or refuses it."""
     if chosen in (None, _PICKLE):
         return RedisSerializer(PICKLE_PROTOCOL)
     with ignoring(ImportError):
@@ -139,10 +144,11 @@ class RedisEncoding(_Encoding):
     def serialized(self, value: Any) -> Any:
         """Encode a value, and serialize it even if it is an integer."""
         data = super().dump(value)
-        # Django's serializer leaves an integer as it is, but reads its pickle.
+        # Django's serializer does not pickle an integer, so pickle it here. The serializer's
+        # ``loads`` can read that pickle.
         return by_pickle(data, PICKLE_PROTOCOL) if type(data) is int else data
 
     def rank(self, member: Any) -> Any:
-        """The sort key of an encoded member among those of equal score. Redis compares their bytes,
-        and django-redis serializes them even if they are integers."""
+        """The sort key of an encoded member among those of equal score. Redis orders such members
+        by their bytes. So an integer is serialized here, as django-redis would serialize it."""
         return self.serialized(int(member)) if isinstance(member, int) else member

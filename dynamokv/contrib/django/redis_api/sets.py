@@ -1,8 +1,9 @@
 """The sets of django-redis. Two members are the same if Redis would get the same bytes.
 
-A set is one value of the cache: a dict from each encoded member to None, or to a claim's token.
-Of the base class's methods, ``_member`` encodes a member, and ``_members`` reads that dict.
-``_change`` edits it by compare-and-set, and ``_put`` adds entries and returns how many are new.
+A set is one value of the cache: a dict from each encoded member to None, or to the token of a claim
+(see below). The methods build on those of the base class. ``_member`` encodes a member, and
+``_members`` reads the dict. ``_change`` edits the dict by compare-and-set, and ``_put`` adds
+entries and returns how many are new.
 
 ``smove`` writes two keys. It *claims* the member in the source, by storing a random token with it.
 It then adds the member to the destination, and finally removes it from the source. So a process
@@ -47,11 +48,13 @@ CLAIM_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.02
 
 _random = random.SystemRandom()
-"""Forked workers and seeded tests would otherwise all choose the same members."""
+"""Has no seed. With the global generator, forked workers and seeded tests would all choose the same
+members."""
 
 
 class _MembersClaimed(Exception):
-    """A change has to wait for the claims that are its arguments."""
+    """Raised if a change would touch claimed members. Its arguments are the tokens of the
+    claims."""
 
 
 @traced(
@@ -98,9 +101,9 @@ class SetMethods(CollectionCache):
 
     @command
     def smove(self, source: str, destination: str, member: Any, version: int | None = None) -> bool:
-        """Move a member to another set. Returns whether ``source`` had it, which only one of
-        several concurrent callers learns. As in django-redis, ``version`` is that of ``source``
-        alone.
+        """Move a member to another set, and return whether ``source`` had it. If several callers
+        move the same member at once, only one gets True. As in django-redis, ``version`` applies
+        only to ``source``.
 
         The member is added and then removed. So it is briefly in both sets, and stays in both if
         the process or the ring fails between the two writes. Repeat the call then."""
@@ -227,7 +230,9 @@ class SetMethods(CollectionCache):
         return self._store("sunionstore", set.union, self._key(destination, version), keys, version)
 
     def _take(self, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
-        """``_change`` for an edit that removes or claims members. It waits for their claims."""
+        """Like ``_change``, for an edit that removes or claims members. If the edit touches a
+        member that an ``smove`` has claimed, its result is not stored. The edit is tried again
+        until that claim has ended, or has been in the way for ``CLAIM_SECONDS``."""
         since: dict[bytes, float] = {}  # by the token of a claim, when it was first in the way
         overdue: set[bytes] = set()  # the tokens of claims that are no longer waited for
 

@@ -27,7 +27,8 @@ from dynamokv.util.interrupts import ignoring
 Scored: TypeAlias = list[tuple[Any, float]]
 Cast: TypeAlias = Callable[[Any], Any]
 Bound: TypeAlias = float | str
-"""A score, ``"-inf"`` or ``"+inf"``. After a ``(``, the score itself is left out."""
+"""A bound of a range of scores: a number, ``"-inf"`` or ``"+inf"``. A leading ``(``, as in
+``"(5"``, excludes the bound itself from the range."""
 
 
 @traced(
@@ -149,7 +150,8 @@ class SortedSetMethods(CollectionCache):
     def zrank(
         self, key: str, value: Any, withscore: bool = False, version: int | None = None
     ) -> int | list[Any] | None:
-        """The index of a member, lowest score first, or None. ``withscore``: ``[index, score]``."""
+        """The index of a member, counted from the lowest score, or None if it is missing. With
+        ``withscore``, the result is ``[index, score]``."""
         members = self._members(SORTED_SET, key, version)
         member = self._member(value, SORTED_SET)
         if member not in members:
@@ -265,8 +267,9 @@ def _between(members: Members, least: Bound, most: Bound) -> Scored:
 
 
 def _included(bound: Any, inwards: float) -> float:
-    """A bound as an inclusive one. An exclusive bound moves to the next float towards ``inwards``.
-    If it is that infinity already, no score is within it, so it becomes NaN, which matches none."""
+    """Convert a bound to an inclusive bound. ``inwards`` is the infinity on the side where the
+    range lies. An exclusive bound moves to the next float in that direction. If the bound is that
+    infinity already, the range is empty. The result is then NaN, which no score matches."""
     text = bound.decode(errors="replace") if isinstance(bound, bytes) else bound
     if not (isinstance(text, str) and text.startswith("(")):
         return _score(text)
@@ -283,7 +286,8 @@ def _page(scored: Scored, start: int | None, num: int | None) -> Scored:
 
 
 def _cast(score: float, cast: Cast) -> Any:
-    """As in redis-py, the function gets the text of the score, or else the number."""
+    """Apply the caller's ``score_cast_func``. As in redis-py, it gets the score as text in bytes.
+    If it refuses that, it gets the score as a number."""
     with ignoring(TypeError, ValueError):
         return cast(repr(score).removesuffix(".0").encode())
     return cast(score)

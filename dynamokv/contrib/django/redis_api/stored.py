@@ -37,7 +37,7 @@ member to None, or to the token of an ``smove`` that is moving it to another set
 
 
 def packed(kind: str, members: Members) -> Any:
-    """What a key holds for a collection."""
+    """The value to store for a collection. ``NO_VALUE``, for an empty one, deletes the key."""
     return [kind, as_stored(members)] if members else NO_VALUE
 
 
@@ -72,14 +72,14 @@ class CollectionCache(DynamoCache):
         return self._encoding.identity(kind, data)
 
     def _unpacked(self, kind: str, data: Any) -> Members:
-        """The members in what a key holds. Raises ``WrongType``."""
+        """The members of a collection, given the value that its key holds. Raises ``WrongType``."""
         if data is NO_VALUE:
             return {}
         if type(data) is not list or data[0] != kind:
             raise wrong_type(data, kind)
         members: Members = data[1]  # The list is ``[kind, members]``.
         # Unless the serializer encodes all types differently, as pickle does, two stored members
-        # may be the same one for Redis. ``merged`` makes one of them.
+        # may be the same member for Redis. ``merged`` combines them into one.
         if kind == HASH or self._encoding.keeps_types:
             return members
         return merged(members, partial(self._encoding.identity, kind))
@@ -88,8 +88,8 @@ class CollectionCache(DynamoCache):
         return self._unpacked(kind, self._bucket.look_up(self._key(key, version), NO_VALUE))
 
     def _change(self, kind: str, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
-        """Run ``edit`` on the members, store what it leaves of them, and return its result. It runs
-        again if another write came first."""
+        """Let ``edit`` change the dict of members in place, store the changed dict, and return the
+        result of ``edit``. If another write came first, ``edit`` runs again."""
 
         def change(data: Any) -> tuple[Any, T]:
             before = self._unpacked(kind, data)
