@@ -133,6 +133,20 @@ class Turn:
         self._queue.append(self)
         return len(self._queue) == 1
 
+    def enter_before(self, later: Turn) -> None:
+        """Take the place just before ``later``, whose caller must not have begun its work. No
+        caller can take this turn away."""
+        queue = self._queue
+        self._is_queued = self.is_kept = True
+        while True:
+            places = queue[:]
+            queue.insert(places.index(later) if later in places else len(places), self)
+            # Another thread may have left meanwhile, so that ``later`` has moved past that place.
+            places = queue[:]
+            if later not in places[: places.index(self)]:
+                return
+            queue.remove(self)
+
     @property
     def ahead(self) -> Turn | None:
         """The caller whose turn it is; None if this one need not wait."""

@@ -73,6 +73,13 @@ class TransactionTurn:
         self._turn = _OfferingTurn((self._handle, among), name, self._now)
         return not self._turn.enter()
 
+    def enter_before(self, name: bytes, later: TransactionTurn) -> None:
+        """Join the queue of the key ``name`` just before ``later``, which is in that queue and has
+        not begun its work."""
+        assert later._turn is not None
+        self._turn = _OfferingTurn((self._handle, None), name, self._now)
+        self._turn.enter_before(later._turn)
+
     def enter_to_finish(self, work: object) -> None:
         """Join the queue for ``work``, which has begun already and which any caller in that queue
         may finish. These callers are admitted even if too many tasks wait, and none loses its turn.

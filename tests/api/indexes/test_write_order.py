@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from dynamokv import Index
+from dynamokv.api.indexes import index_upkeep
 from dynamokv.api.indexes.indexed_writes import IndexedWrite
 from dynamokv.api.plumbing.drivers import Wait
 from dynamokv.api.transactions import queueing
@@ -47,3 +48,39 @@ def test_a_slow_write_is_not_overtaken(node, key, monkeypatch, is_passed_by_a_th
     monkeypatch.setattr(queueing, "TURN_SECONDS_MAX", 0.001)
     asyncio.run(write())
     assert users["ada"] == {"by": "second"}
+
+
+@pytest.mark.parametrize("is_refused_first", [False, True])
+def test_a_write_that_the_fence_refuses_keeps_its_place(node, key, monkeypatch, is_refused_first):
+    """The handle forgets its catalogs when the ring changes, so a queued write may be sent as a
+    plain one. The next write may learn of the index from a write of another key."""
+    users = node.atomic(key)
+    users.create_index(Index("by", field="by"))
+    users["ada"] = {"by": "nobody"}
+    refusal, forgetful = Gate(), []
+
+    def wait_for_turn(write, request, wait=IndexedWrite._wait_for_turn):
+        write._pending.turn.offer = lambda _: None  # so no earlier write commits this one
+        done = yield from wait(write, request)
+        if b"second" in request.content and not forgetful:
+            forgetful.append(write)
+            write._upkeep.known = index_upkeep._UNKNOWN
+        elif b"third" in request.content and is_refused_first:
+            yield refusal
+        return done
+
+    def queue(write, name, enter=IndexedWrite._enter_queue):
+        yield from enter(write, name)
+        if write in forgetful:
+            refusal.is_open.set()
+
+    async def write():
+        values = ({"by": it} for it in ("first", "second", "third"))
+        return await asyncio.gather(*(users.asyncio.put("ada", it) for it in values))
+
+    monkeypatch.setattr(IndexedWrite, "_wait_for_turn", wait_for_turn)
+    monkeypatch.setattr(IndexedWrite, "_enter_queue", queue)
+    first, second, third = asyncio.run(write())
+    assert refusal.is_open.is_set()
+    assert first < second < third
+    assert users["ada"] == {"by": "third"}

@@ -4,7 +4,11 @@ from tests.simulation.mutants.patch import Edit, Mutant
 
 _COMMIT = "dynamokv.api.indexes.shared_commits:SharedCommit."
 _WRITE = "dynamokv.api.indexes.shared_commits:SharedWrite."
+_INDEXED = "dynamokv.api.indexes.indexed_writes:IndexedWrite."
 _TEST = "api/indexes/test_shared_commits.py::test_"
+_KEEPS_ITS_PLACE = (
+    "api/indexes/test_write_order.py::test_a_write_that_the_fence_refuses_keeps_its_place"
+)
 
 SHARED_COMMITS = (
     Mutant(
@@ -14,12 +18,18 @@ SHARED_COMMITS = (
     ),
     Mutant(
         "an indexed write does not wait for an earlier one that has lost its turn",
-        Edit(
-            "dynamokv.api.indexes.indexed_writes:IndexedWrite._enter_queue",
-            " or write.turn.is_lost",
-            "",
-        ),
+        Edit(_INDEXED + "_queue_up_to", " or write.turn.is_lost", ""),
         "api/indexes/test_write_order.py::test_a_slow_write_is_not_overtaken",
+    ),
+    Mutant(
+        "a write commits before an earlier one that is under way as a plain write",
+        Edit(_INDEXED + "run", "done is None and will_commit", "False"),
+        _KEEPS_ITS_PLACE,
+    ),
+    Mutant(
+        "a write that the fence has refused goes to the end of the queue",
+        Edit(_INDEXED + "_enter_queue", "if self._has_left_queue", "if False"),
+        _KEEPS_ITS_PLACE,
     ),
     Mutant(
         "the writes of one key in a commit get one version",
