@@ -5,8 +5,9 @@ from __future__ import annotations
 from benchmarks.micro.samples import NEWER, PLAIN, Benchmark
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base.effects import Write
-from dynamokv.protocol.replica.partition_tree import PartitionTree
-from dynamokv.protocol.replica.trees import MerkleTrees
+
+# The previous release defines ``PartitionTree`` in this module, and ``--against`` runs that too.
+from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree  # type: ignore[attr-defined]
 from dynamokv.records.keys import name_of, row_key
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.memory import MemoryEngine
