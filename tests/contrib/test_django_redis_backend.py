@@ -12,6 +12,7 @@ import pytest
 import dynamokv
 from dynamokv.api.atomic import calls
 from dynamokv.api.large.heads import PARTS_BUCKET
+from dynamokv.config import ClientConfig
 from dynamokv.contrib.django import (
     DjangoRedisCache,
     DynamoCache,
@@ -19,6 +20,7 @@ from dynamokv.contrib.django import (
     WrongType,
 )
 from dynamokv.contrib.django.redis_api import options, stored
+from dynamokv.contrib.django.redis_api.sets import CLAIM_SECONDS
 from dynamokv.records import evictable
 from dynamokv.wire.messages.atomic import Action
 from tests.documents import ROOT, run_python
@@ -132,6 +134,10 @@ def test_smove_keeps_a_member_that_is_added_again_while_it_is_claimed(cache, oth
     before_next_write(monkeypatch, cache, lambda: before_next_write(monkeypatch, cache, add_again))
     assert cache.smove("from", "to", 7)
     assert cache.smembers("from") == cache.smembers("to") == {7}
+
+
+def test_a_claim_lasts_as_long_as_the_write_of_its_smove_may_take():
+    assert ClientConfig(nodes=["a:1"]).request_timeout <= CLAIM_SECONDS
 
 
 def test_smove_puts_a_member_back_that_the_destination_refuses(cache, other, monkeypatch):

@@ -42,8 +42,10 @@ T = TypeVar("T")
 Combine: TypeAlias = Callable[..., set[Any]]
 
 CLAIM_BYTES: Final = 8
-CLAIM_SECONDS: Final = 5.0
-"""How long a call waits for the claim of an ``smove``: the default timeout of a write."""
+CLAIM_SECONDS: Final = 10.0
+"""How long a call waits for the claim of an ``smove``. This is the default timeout of a write. With
+less, a second caller could take the member while the first is still adding it to its destination.
+"""
 
 POLL_SECONDS: Final = 0.02
 
