@@ -27,7 +27,7 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
     ``dynamokv.from_url``, or an open ``store`` instead of the URL. ``CACHE_DYNAMOKV_EVICT = False``
     keeps the ring from evicting entries."""
 
-    _application: Flask | None = None
+    application: Flask | None = None
     """The application for which ``factory`` has made this cache."""
 
     @classmethod
@@ -57,7 +57,7 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
                 f"entries under {prefix!r}, remove that setting of Redis instead"
             )
         cache = cls(*args, **options)
-        cache._application = app
+        cache.application = app
         if lacks_own_prefix and (other := _other_application(cache, app)):
             cachelib.CACHES.discard(cache)
             raise dynamokv.ConfigError(
@@ -71,14 +71,14 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
         """Whether ``other`` is the cache of another instance of the same application. Tests often
         call an application factory again while an earlier instance still lives. Both instances are
         meant to have the same cache."""
-        ours, theirs = self._application, _application_of(other)
+        ours, theirs = self.application, _application_of(other)
         if ours is None or theirs is None:
             return False
         return theirs is not ours and theirs.name == ours.name
 
 
 def _application_of(cache: object) -> Flask | None:
-    return cache._application if isinstance(cache, DynamoKVCache) else None
+    return cache.application if isinstance(cache, DynamoKVCache) else None
 
 
 def _other_application(cache: DynamoKVCache, app: Flask) -> str | None:
