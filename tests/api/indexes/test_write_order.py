@@ -8,6 +8,7 @@ from dynamokv import Index
 from dynamokv.api.indexes import index_upkeep
 from dynamokv.api.indexes.indexed_writes import IndexedWrite
 from dynamokv.api.plumbing.drivers import Wait
+from dynamokv.api.plumbing.turns import ForTurn
 from dynamokv.api.transactions import queueing
 
 
@@ -84,3 +85,47 @@ def test_a_write_that_the_fence_refuses_keeps_its_place(node, key, monkeypatch, 
     assert refusal.is_open.is_set()
     assert first < second < third
     assert users["ada"] == {"by": "third"}
+
+
+def test_a_refused_write_commits_no_later_one_past_a_plain_write(node, key, monkeypatch):
+    """The second and third are sent as plain writes. The second is refused while the third is still
+    under way, and the fourth still waits in the queue."""
+    users = node.atomic(key)
+    users.create_index(Index("by", field="by"))
+    users["ada"] = {"by": "nobody"}
+    second_is_done, forgetful = Gate(), set()
+
+    def wait_for_turn(write, request, wait=IndexedWrite._wait_for_turn):
+        forgets = write not in forgetful and request.content.endswith((b"second", b"third"))
+        if forgets:
+            write._pending.turn.offer = lambda _: None  # so the first does not commit this one
+        done = yield from wait(write, request)
+        if forgets:
+            forgetful.add(write)
+            write._upkeep.known = index_upkeep._UNKNOWN
+        return done
+
+    def run(write, request, was_refused, run=IndexedWrite.run):
+        if was_refused and request.content.endswith(b"third"):
+            yield second_is_done
+        done = yield from run(write, request, was_refused)
+        if was_refused:
+            second_is_done.is_open.set()
+        return done
+
+    async def wake_late(step, wait=ForTurn.wait_async):
+        await wait(step)
+        offer = getattr(step._turn, "offer", None)
+        if offer and offer.request.content.endswith(b"fourth"):
+            await second_is_done.is_open.wait()
+
+    async def write():
+        values = ({"by": it} for it in ("first", "second", "third", "fourth"))
+        return await asyncio.gather(*(users.asyncio.put("ada", it) for it in values))
+
+    monkeypatch.setattr(IndexedWrite, "_wait_for_turn", wait_for_turn)
+    monkeypatch.setattr(IndexedWrite, "run", run)
+    monkeypatch.setattr(ForTurn, "wait_async", wake_late)
+    versions = asyncio.run(write())
+    assert len(forgetful) == 2
+    assert versions == sorted(versions)

@@ -32,6 +32,11 @@ SHARED_COMMITS = (
         _KEEPS_ITS_PLACE,
     ),
     Mutant(
+        "a refused write leaves a gap between itself and the later writes",
+        Edit(_INDEXED + "_enter_queue", "later.ahead or self._pending", "self._pending"),
+        "api/indexes/test_write_order.py::test_a_refused_write_commits_no_later_one_past_a_plain_write",
+    ),
+    Mutant(
         "the writes of one key in a commit get one version",
         Edit(
             _COMMIT + "_commit",
