@@ -116,8 +116,9 @@ def test_an_older_member_cannot_return_to_its_ring_after_a_full_stop(old, new, t
     ring.start_together([new] * 2)
     ring.members[0].put("key", 1)
     with pytest.raises(RemoteError):  # it may be ready before it hears of its refusal
-        ring.start(old, 2).put("key", "lost", timeout=2)
+        # Its own copy may keep this write, which is not acknowledged, so it gets its own key.
+        ring.start(old, 2).put("other", "lost", timeout=2)
     if 2 in ring.members:
         ring.kill(2)
-    assert ring.members[1].get("key") == 1
+    assert (ring.members[1].get("key"), ring.members[1].get("other")) == (1, None)
     assert ring.start(new, 2).get("key", consistency="all") == 1

@@ -30,6 +30,7 @@ from dynamokv.runtime.threads.timers import Background
 from dynamokv.security.keyring import KeyPair, Keyring, KeyRole, read_authorized, shown
 from dynamokv.security.secret import Secret
 from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.util import resources
 from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
@@ -133,7 +134,9 @@ async def open_keys(config: NodeConfig | ClientConfig) -> ProcessKeys | None:
     """
     if config.has_keys:
         return await in_thread("dynamokv-keys", lambda: ProcessKeys(config, config.secret_file))
-    if await needs_user_secret(config):
+    with resources.explained():  # Finding that out takes a socket.
+        needs_secret = await needs_user_secret(config)
+    if needs_secret:
         return await in_thread("dynamokv-keys", lambda: ProcessKeys(config, user_secret_file()))
     return None
 

@@ -1,6 +1,7 @@
 """One process's writes of a key keep their order in a bucket with indexes, however slow one is."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -96,7 +97,7 @@ def test_a_refused_write_commits_no_later_one_past_a_plain_write(node, key, monk
     second_is_done, forgetful = Gate(), set()
 
     def wait_for_turn(write, request, wait=IndexedWrite._wait_for_turn):
-        forgets = write not in forgetful and request.content.endswith((b"second", b"third"))
+        forgets = write not in forgetful and re.search(b"second|third", request.content)
         if forgets:
             write._pending.turn.offer = lambda _: None  # so the first does not commit this one
         done = yield from wait(write, request)
@@ -106,7 +107,7 @@ def test_a_refused_write_commits_no_later_one_past_a_plain_write(node, key, monk
         return done
 
     def run(write, request, was_refused, run=IndexedWrite.run):
-        if was_refused and request.content.endswith(b"third"):
+        if was_refused and b"third" in request.content:
             yield second_is_done
         done = yield from run(write, request, was_refused)
         if was_refused:
@@ -116,7 +117,7 @@ def test_a_refused_write_commits_no_later_one_past_a_plain_write(node, key, monk
     async def wake_late(step, wait=ForTurn.wait_async):
         await wait(step)
         offer = getattr(step._turn, "offer", None)
-        if offer and offer.request.content.endswith(b"fourth"):
+        if offer and b"fourth" in offer.request.content:
             await second_is_done.is_open.wait()
 
     async def write():

@@ -228,6 +228,6 @@ INDEXES = (
             "if (known or feeds) and not",
             "if (wanted or feeds) and not",
         ),
-        "catalogs",
+        "bulk/test_indexes.py::test_a_dropped_name_stays_dropped_in_a_new_ring",
     ),
 )
