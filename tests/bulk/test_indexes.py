@@ -399,6 +399,9 @@ def test_a_dropped_name_stays_dropped_in_a_new_ring(kv, other, tmp_path, stored)
     backup.restore(other, tmp_path)
     with pytest.raises(dynamokv.IndexNotReady, match="dropped"):
         list(other.atomic("users", indexes=[BY_FUNCTION]).query("email", "a"))
+    # A process that still declares the index as unique may write, as it could after the drop.
+    outdated = other.atomic("users", indexes=[Index("email", field="email", unique=True)])
+    assert outdated.put("bob", {"email": "a"})
 
 
 def test_the_entries_of_an_interrupted_drop_are_not_restored(kv, other, tmp_path):

@@ -110,10 +110,11 @@ def test_restarts_moves_and_restores_keep_the_time_of_an_expiry(event, tmp_path)
 def test_an_index_has_an_item_for_as_long_as_it_lives(skew):
     """Items and their entries have different first owners, whose clocks differ."""
     names, looks = [f"user {it}" for it in range(12)], 0
-    with Ring(3, partitions=8) as ring:
+    with Ring(6, partitions=8) as ring:
         Indexed(ring[0]).create()
-        set_clocks(ring, skew)
-        callers = [Indexed(it) for it in ring]
+        for member in [*ring][::2]:
+            member.session.machine.clock.jump(round(skew * 1000))
+        callers = [Indexed(it) for it in [*ring][:3]]
         for number, name in enumerate(names):
             callers[number % 3].write(name, 1, TTL)
         for _ in range(TTL + 6):

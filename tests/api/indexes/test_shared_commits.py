@@ -13,10 +13,12 @@ from dynamokv import (
     UniqueViolation,
     UsageError,
     ValueTooLarge,
+    limits,
 )
 from dynamokv.api.indexes.shared_commits import SharedCommit, SharedWrite
 from dynamokv.api.transactions.commit import Commit
 from dynamokv.api.transactions.workspace import Workspace
+from dynamokv.protocol.extensions.paxos import updater
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import COMMIT, HOLD, READ, RELEASE, calls_of
 from tests.api.atomic.callers import SteppedCaller
@@ -153,9 +155,14 @@ def test_one_of_the_writes_that_name_one_version_succeeds(users, other):
     assert ([*map(bool, found)], other["n"]) == ([True, False, False], 1)
 
 
+@pytest.mark.parametrize("leaves_gap", [False, True])
 @pytest.mark.parametrize("is_deleted", [False, True])
-def test_versions_rise_while_the_clock_stands_behind_them(is_deleted):
-    """The versions of a key then differ by little, which leaves no room between them."""
+def test_versions_rise_while_the_clock_stands_behind_them(monkeypatch, is_deleted, leaves_gap):
+    """The versions of a key then differ by little. An owner leaves a gap below the version of a
+    hold, but one of the previous release does not."""
+    if not leaves_gap:
+        monkeypatch.setattr(updater, "limits", SimpleNamespace(**vars(limits)))
+        updater.limits.TRANSACTIONS_AT_ONCE = 0
     with Ring(1, partitions=1) as ring:
         bucket = ring[0].atomic("users")
         bucket.create_index(EMAIL)

@@ -225,8 +225,8 @@ INDEXES = (
         "a restore forgets the drop of a bucket's last index",
         Edit(
             "dynamokv.bulk.ring_indexes:RingIndexes._store_definitions",
-            "if (known or feeds) and not",
-            "if (wanted or feeds) and not",
+            "if not catalog.named(name):",
+            "if False:",
         ),
         "bulk/test_indexes.py::test_a_dropped_name_stays_dropped_in_a_new_ring",
     ),
