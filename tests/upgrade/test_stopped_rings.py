@@ -154,7 +154,14 @@ def test_a_clear_in_progress_goes_on(old, new, tmp_path):
     member = ring.members[0]
     member.run(pages, "cleared")
     ring.kill(2)  # it keeps its copies, so the mark must stay
-    member.run(clear_pages_by_a_mark)
+
+    def is_cleared_by_a_mark():
+        """If its ring can make no mark at that moment, the old release deletes each key."""
+        member.run(pages, "cleared")
+        member.run(clear_pages_by_a_mark)
+        return member.status()["clear_marks"]
+
+    until(is_cleared_by_a_mark, "the clear has left a mark")
     member.run(pages, "after the clear", 5)
     assert member.status()["clear_marks"]
     ring.kill()
