@@ -1,12 +1,13 @@
 # Every target does its own set-up: it installs what it needs into a virtual environment, in the
-# versions of constraints/. Needed: Python 3.11 or newer, and make.
+# versions of constraints/. Needed: Python 3.14 or newer, and make.
 #
 # PYTHON chooses the interpreter (make test PYTHON=/opt/python/bin/python3). Left empty, it is the
-# first of these that runs, is new enough and can make environments.
+# first of these that runs, is new enough and can make environments. The version in .python-version
+# comes first, because rocksdict, the RocksDB engine's library, has no build for a newer one.
 PYTHON ?=
-CANDIDATES := $(or $(PYTHON),python3.15 python3.14 python3.13 python3.12 python3.11 python3)
-OLDEST := 3.11
+OLDEST := $(shell cat .python-version)
 NEWEST := 3.15
+CANDIDATES := $(or $(PYTHON),python$(OLDEST) python$(NEWEST) python3)
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -130,7 +131,7 @@ docs: $(HAS)-dev ## build the documentation as a site with search, in build/site
 
 # Other versions and systems
 
-# $(call on,3.12) runs make with that Python, in an environment that is named after the target.
+# $(call on,3.15) runs make with that Python, in an environment that is named after the target.
 on = @python=$$(.ci/python $(1)) && $(MAKE) --no-print-directory PYTHON="$$python" VENV=.venv-$@
 
 python%: ## the demo and the quick tests, or TARGETS, on another Python: `make python3.15`
@@ -252,7 +253,7 @@ $(PY):
 	@found=; bare=; \
 	runs() { "$$@" >/dev/null 2>&1; }; \
 	for candidate in $(CANDIDATES); do \
-	    runs $$candidate -c 'import sys; sys.exit(sys.version_info < (3, 11))' || continue; \
+	    runs $$candidate -c 'import sys; sys.exit(sys.version_info < (3, 14))' || continue; \
 	    if runs $$candidate -c 'import ensurepip, venv'; then found=$$candidate; break; fi; \
 	    bare=$${bare:-$$candidate}; \
 	done; \
@@ -262,7 +263,7 @@ $(PY):
 	        "(on Debian or Ubuntu: apt install python$$version-venv, or python3-venv)" >&2; \
 	    exit 1; \
 	elif [ -z "$$found" ]; then \
-	    echo "make: no Python 3.11 or newer found (tried: $(CANDIDATES));" \
+	    echo "make: no Python $(OLDEST) or newer found (tried: $(CANDIDATES));" \
 	        "install one, or run: make PYTHON=/path/to/python3" >&2; \
 	    exit 1; \
 	fi; \

@@ -16,7 +16,6 @@ import posixpath
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TypeAlias
 
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.plugins import event_priority
@@ -33,7 +32,7 @@ SEARCH_WEIGHTS = {"Python API": 0.5, "Internals": 0.1, "Changelog": 0.1}
 NOT_SEARCHED = {f"docs/reference/api/{name}.md" for name in ("buckets", "client", "stores")}
 """These pages repeat the methods of members, and would fill the results with copies."""
 
-Entry: TypeAlias = "dict[str, str | list[Entry]]"
+type Entry = dict[str, str | list[Entry]]
 """As in MkDocs' ``nav``: a title, with the path of a page or with further entries."""
 
 

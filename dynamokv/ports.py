@@ -18,12 +18,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeAlias, TypeVar, runtime_checkable
+from typing import Any, Final, Protocol, runtime_checkable
 
 from dynamokv.errors import DiskFull
 from dynamokv.util.classes import NamedTuple
 
-Row: TypeAlias = tuple[bytes, bytes | None]
+Row = tuple[bytes, bytes | None]
 """A key and its new value; ``None`` deletes the row from the store. (A deleted key of the ring is
 a tombstone, which to a storage engine is a value like any other.)"""
 
@@ -35,7 +35,7 @@ class Staged(list[Row]):
     __slots__ = ()
 
 
-Stat: TypeAlias = int | float | list[str]
+type Stat = int | float | list[str]
 """A number, or lines of text for an operator."""
 
 
@@ -61,9 +61,6 @@ class Rng(Protocol):
         made from them."""
 
 
-T = TypeVar("T")
-
-
 class WouldBlock(Exception):
     """A read would wait for the disk. Nothing has failed: its row is being fetched, and the step is
     to be repeated. The arguments are for the runtime."""
@@ -85,7 +82,7 @@ class WorkingSet(Protocol):
 
     may_retry: bool
 
-    def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
+    def attempt[T](self, step: Callable[..., T], *arguments: Any) -> T:
         """Call a function that may be repeated, so that its reads may raise ``WouldBlock``."""
 
     def require(self, keys: Sequence[bytes], *, heads: bool = False) -> None:
@@ -99,7 +96,7 @@ class WorkingSet(Protocol):
         """Begin to fetch the first few of these rows. A caller that has just met a cold row passes
         the keys that it will read next."""
 
-    def off_loop(self, read: Callable[..., T], *arguments: Hashable) -> T:
+    def off_loop[T](self, read: Callable[..., T], *arguments: Hashable) -> T:
         """Call a function on another thread. Raises ``WouldBlock`` until its result is there."""
 
 
@@ -108,7 +105,7 @@ class WholeStore:
 
     may_retry = False
 
-    def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
+    def attempt[T](self, step: Callable[..., T], *arguments: Any) -> T:
         """Call the function."""
         return step(*arguments)
 
@@ -271,10 +268,10 @@ class CopyTable(CopyReader, Protocol):
         eviction learns what is in use; 0 for none. This resets the key's count of reads."""
 
 
-Range: TypeAlias = tuple[bytes, bytes]
+type Range = tuple[bytes, bytes]
 """A range of keys: the first key, and the first one after the range."""
 
-Changes: TypeAlias = tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]
+type Changes = tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]
 """Two mappings from keys to records, or to their heads: one as before a batch, and one as after it.
 The mapping for after the batch may contain further keys. ``None`` means no record. (One mapping of
 pairs would cost more, because the garbage collector would have to scan every pair.)"""

@@ -7,7 +7,7 @@ and the wire format carries them unchanged.
 from __future__ import annotations
 
 from enum import Enum, IntEnum
-from typing import Final, Literal, NewType, TypeAlias
+from typing import Final, Literal, NewType
 
 from dynamokv.errors import UsageError, repr_of
 from dynamokv.util.classes import NamedTuple
@@ -92,7 +92,7 @@ OVERLAPPING: Final = MAJORITIES | {int(Consistency.ALL)}
 coordinates the put. At other levels, a put is sure to replace the previous put only if both have
 the same coordinator."""
 
-Level: TypeAlias = (
+Level = (
     Consistency
     | Literal[
         "one",

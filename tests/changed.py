@@ -40,7 +40,7 @@ def main(base: str, *options: str) -> int:
     """The exit code of pytest, which gets the options."""
     try:
         paths = paths_to_test(ROOT, changed_files(ROOT, base))
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         sys.exit(f"git cannot compare the checkout with {base}: set BASE to a commit")
     if not paths:
         sys.stderr.write(f"Nothing differs from {base}. BASE=main compares with that branch.\n")

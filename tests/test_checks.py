@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 import warnings
 from pathlib import Path
 
@@ -44,6 +45,14 @@ def test_only_our_own_warnings_are_errors():
     assert len(shown) == 1
 
 
+def test_the_checks_run_on_the_oldest_python_that_installs():
+    oldest = (ROOT / ".python-version").read_text("utf-8").strip()
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+    assert project["requires-python"] == f">={oldest}"
+    for page in ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "docs/installation.md"):
+        assert f"Python {oldest} or newer" in (ROOT / page).read_text("utf-8"), page
+
+
 def ci_run(folder: Path, *arguments: str, failing: str = "") -> tuple[int, str]:
     """The exit code and the summary, with programs that do nothing."""
     for name in ("make", "chromium", "redis-server", "ip", "nft"):
@@ -74,7 +83,7 @@ def test_the_two_parts_of_everything_have_each_check(tmp_path):
     no_checks = {"help", "install", "format", "lock", "clean", "bench", "figures", "scale"}
     made_of_others = {"test-all", "test-changed", "everything", "python%"}
     by_hand = {"fuzz", "model", "nemesis", "newest", "nogil", "reworded"}
-    steps = set(re.findall(r"(?: s  make |TARGETS=)([a-z-]+)", usual + long))
+    steps = set(re.findall(r" s  make ([a-z-]+)", usual + long))
     assert targets - steps == no_checks | made_of_others | by_hand
     assert re.findall(r"(\S+) ONLY=(.*)", usual) == re.findall(r"(\S+) EXCEPT=(.*)", long)
 

@@ -10,15 +10,12 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 SECONDS = 20.0
 POLL_SECONDS = 0.005
 
 
-def until(condition: Callable[[], T], what: str, seconds: float = SECONDS) -> T:
+def until[T](condition: Callable[[], T], what: str, seconds: float = SECONDS) -> T:
     """The first true result of the condition."""
     deadline = time.monotonic() + seconds
     while True:
@@ -30,7 +27,7 @@ def until(condition: Callable[[], T], what: str, seconds: float = SECONDS) -> T:
         time.sleep(POLL_SECONDS)
 
 
-async def until_async(condition: Callable[[], T], what: str, seconds: float = SECONDS) -> T:
+async def until_async[T](condition: Callable[[], T], what: str, seconds: float = SECONDS) -> T:
     """The first true result of the condition, while the loop goes on."""
     deadline = time.monotonic() + seconds
     while True:

@@ -13,14 +13,12 @@ import sys
 import time
 from collections.abc import Awaitable, Iterable, Iterator
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from dynamokv.limits import KiB
 
 PROC: Final = Path("/proc")
 HAS_PROC: Final = (PROC / "self" / "task").is_dir()
-
-T = TypeVar("T")
 
 
 def describe() -> dict[str, str | int]:
@@ -37,7 +35,7 @@ def describe() -> dict[str, str | int]:
 
 def is_free_threaded() -> bool:
     """Whether this process runs without the GIL."""
-    return not getattr(sys, "_is_gil_enabled", lambda: True)()
+    return not sys._is_gil_enabled()
 
 
 def cpu_seconds(*pids: int) -> float:
@@ -109,7 +107,7 @@ def resident_bytes(pid: int) -> int:
     return total
 
 
-async def with_peak_memory(
+async def with_peak_memory[T](
     work: Awaitable[T], pids: Iterable[int], interval: float
 ) -> tuple[T, dict[int, int]]:
     """The result of ``work``, and each process's highest ``resident_bytes`` while it ran."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any, Final, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from benchmarks.harness.calls import VALUE
 from dynamokv.causality.hlc import HybridClock, time_at
@@ -24,18 +24,15 @@ from dynamokv.runtime.system.clocks import SystemClock, SystemRng
 from dynamokv.types import Actor, ClusterId, NodeId
 from dynamokv.wire import messages as m
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 class Benchmark(Protocol):
     """pytest-benchmark's fixture, which has no types of its own."""
 
-    def __call__(
+    def __call__[**P, T](
         self, function: Callable[P, T], /, *arguments: P.args, **options: P.kwargs
     ) -> T: ...
 
-    def pedantic(
+    def pedantic[T](
         self,
         target: Callable[..., T],
         args: tuple[Any, ...],

@@ -213,15 +213,18 @@ class AsyncHandleView(AsyncView[Any]):
 
     async def status(self) -> Status:
         """Return the result of ``status()`` on the blocking member or client."""
-        return await asyncio.to_thread(self._store.status)
+        report: Status = await asyncio.to_thread(self._store.status)
+        return report
 
     async def metrics(self) -> dict[str, Any]:
         """Return the result of ``metrics()`` on the blocking member or client."""
-        return await asyncio.to_thread(self._store.metrics)
+        report: dict[str, Any] = await asyncio.to_thread(self._store.metrics)
+        return report
 
     async def ring(self) -> dict[str, Any]:
         """Return a dict that says which members store each partition of the key space."""
-        return await asyncio.to_thread(self._store.ring)
+        report: dict[str, Any] = await asyncio.to_thread(self._store.ring)
+        return report
 
 
 class BlockingManagement(BlockingManagementMethods):

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, Final, Generic
+from typing import Any, Final
 
-from dynamokv.api.generics import V
 from dynamokv.errors import DynamoKVError, batch_error
 from dynamokv.util.field_docs import with_field_docs
 from dynamokv.util.interrupts import ignoring
@@ -66,7 +65,7 @@ class Receipt:
 
 @with_field_docs
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Entry(Generic[V]):
+class Entry[V = Any]:
     """The result of ``read``: a key's ``value``, all its concurrent ``values`` (siblings), its
     ``ttl``, and the ``context`` to pass to ``put``. A missing key has an entry too, so test
     ``entry.exists``, and not the entry itself."""
@@ -110,7 +109,7 @@ class Entry(Generic[V]):
         return self.resolve(self.values, self.context) if self.exists else self.default
 
 
-class BatchResult(dict[str | bytes, V], Generic[V]):
+class BatchResult[V = Any](dict[str | bytes, V]):
     """The result of a batch call: a dict with an entry for each key that succeeded. A batch with
     failed keys raises ``BatchError``, which carries its result, unless you pass ``partial=True``.
 
@@ -141,7 +140,7 @@ class BatchResult(dict[str | bytes, V], Generic[V]):
         )
 
 
-def complete(result: BatchResult[V], partial: bool) -> BatchResult[V]:
+def complete[V](result: BatchResult[V], partial: bool) -> BatchResult[V]:
     """What a public batch call returns. Raises ``BatchError`` if a key has failed, unless the
     caller has asked for a ``partial`` result."""
     if partial or not result.errors:

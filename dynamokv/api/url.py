@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
 from dataclasses import fields
 from typing import TYPE_CHECKING, Unpack
 
@@ -47,7 +46,7 @@ def lazy_client(config: ClientConfig, seconds: float) -> Client:
     return Client._lazy(config, seconds, key_of(config, seconds))
 
 
-def key_of(config: ClientConfig | NodeConfig, seconds: float) -> Hashable:
+def key_of(config: ClientConfig | NodeConfig, seconds: float) -> tuple[object, ...]:
     """A key that is equal for clients or members that can share a connection. It leaves out the
     serializer, because each of them applies its own.
     """

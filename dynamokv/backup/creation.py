@@ -209,7 +209,7 @@ class _Backup:
             except SnapshotLost:
                 writer.flush()  # The next attempt reuses what this one has copied.
                 raise
-            except (KeyboardInterrupt, SystemExit):
+            except KeyboardInterrupt, SystemExit:
                 # Otherwise, closing the writer could wait for an object store that hangs.
                 target.interrupt()
                 raise

@@ -174,7 +174,7 @@ class Earlier:
     def _is_sound(self, extent: Extent) -> bool:
         try:
             return extent.file in self._usable and bool(self.frames_at(extent))
-        except (BackupDamaged, AccessDenied):
+        except BackupDamaged, AccessDenied:
             return False  # reported when its keys are looked for
 
     def _merged(self, extents: list[Extent]) -> Iterator[ListedKey]:

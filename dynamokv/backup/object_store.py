@@ -29,7 +29,7 @@ from contextlib import suppress
 from datetime import timedelta
 from itertools import chain
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv.backup import frames, s3_errors
 from dynamokv.backup.folders import BACKUP_NAME, AccessDenied
@@ -39,8 +39,6 @@ from dynamokv.bulk.background import in_background
 from dynamokv.errors import BackupError, UsageError
 from dynamokv.util import forks
 from dynamokv.util.real_time import monotonic
-
-T = TypeVar("T")
 
 REUSE_DAYS: Final = 7
 """A new backup reuses no object that is older than this. Lifecycle rules and the retention of
@@ -123,7 +121,7 @@ class ObjectStoreTarget:
         try:
             header = self.read(name, 0, frames.HEADER_BYTES)
             frames.check_header(header, frames.BackupFileKind.DATA)
-        except (AccessDenied, ValueError):
+        except AccessDenied, ValueError:
             return False
         return True
 
@@ -198,7 +196,7 @@ class ObjectStoreTarget:
         for backup in filter(BACKUP_NAME.fullmatch, found["common_prefixes"]):
             yield from self._by_folder(backup)
 
-    def _request(self, failure: str, send: Callable[[], T]) -> T:
+    def _request[T](self, failure: str, send: Callable[[], T]) -> T:
         """The result of ``send``, which is retried, and so has to be repeatable. ``failure``
         follows the URL in the error's message, as in "cannot be listed"."""
         pauses = iter(PAUSES_SECONDS)

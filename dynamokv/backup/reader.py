@@ -27,7 +27,7 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import PurePath
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.api.atomic.bucket_catalog import catalog_name
 from dynamokv.api.large.heads import Head, head_in
@@ -55,7 +55,7 @@ from dynamokv.records.keys import (
 from dynamokv.records.part_names import HEAD_TRAILER
 from dynamokv.util.classes import NamedTuple
 
-Row: TypeAlias = tuple[bytes, bytes]
+type Row = tuple[bytes, bytes]
 """A storage name, and its record."""
 
 FRAMES_CACHED: Final = 128

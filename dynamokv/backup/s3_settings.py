@@ -119,7 +119,7 @@ def _sections(variable: str, default: str) -> Mapping[str, Mapping[str, str]]:
     parser = configparser.RawConfigParser(strict=False)
     try:
         parser.read(path, encoding="utf-8-sig")
-    except (configparser.Error, UnicodeError):
+    except configparser.Error, UnicodeError:
         raise UsageError(
             f"{path} is no valid file of AWS profiles: correct it, or name another in {variable}"
         ) from None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.large.heads import Head
@@ -28,7 +28,7 @@ from dynamokv.wire.messages.atomic import VALUE
 
 _ABSENT: Final = object()
 
-_Decoder: TypeAlias = Callable[[BackupReader, Scope, Row], Any]
+type _Decoder = Callable[[BackupReader, Scope, Row], Any]
 """Returns the value that a row shows, or ``_ABSENT``."""
 
 

@@ -145,7 +145,7 @@ class DirectoryTarget:
             content = self.read(name)
             frames.check_header(content, frames.BackupFileKind.DATA)
             frames.check(content[frames.HEADER_BYTES :], len(content) - frames.HEADER_BYTES)
-        except (BackupError, ValueError):
+        except BackupError, ValueError:
             return False
         return True
 
@@ -233,6 +233,6 @@ def _sizes_in(folder: Path) -> dict[str, int]:
                     sizes[file.name] = file.stat().st_size
     except PermissionError:
         return {"": 0}
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
     return sizes

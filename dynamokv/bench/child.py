@@ -24,7 +24,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from typing import Any, Concatenate, Final, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, Final, overload
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 STOP_SECONDS: Final = 10.0
@@ -33,9 +33,6 @@ JOB_SECONDS: Final = 3600.0
 
 SHOWN_LINES: Final = 100
 """A failed child's log is deleted with its folder, so the error keeps this many lines of it."""
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class ChildFailed(Exception):
@@ -54,12 +51,12 @@ class Child:
         self._log = log
 
     @overload
-    async def run(
+    async def run[**P, T](
         self, job: Callable[Concatenate[Any, P], Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
 
     @overload
-    async def run(
+    async def run[**P, T](
         self, job: Callable[Concatenate[Any, P], T], /, *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
 
@@ -84,7 +81,7 @@ class Child:
         try:
             self._pipe.send(request)
             return await asyncio.wait_for(_receive(self._pipe), JOB_SECONDS)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             await self.stop()  # Only then is its traceback in the log.
             problem = "exited"
         except TimeoutError:
@@ -116,7 +113,9 @@ class Processes(contextlib.AsyncExitStack):
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory("", "dynamokv-bench-")))
         self._started = 0
 
-    async def spawn(self, opener: Callable[P, object], /, *args: P.args, **kw: P.kwargs) -> Child:
+    async def spawn[**P](
+        self, opener: Callable[P, object], /, *args: P.args, **kw: P.kwargs
+    ) -> Child:
         """Start a child, and return when it has entered the context ``opener(*args, **kw)``.
 
         The context manager may be blocking or asynchronous. What it yields is the subject. Only a

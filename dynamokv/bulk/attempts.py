@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.bulk.pace import Pacer
@@ -28,8 +28,6 @@ from dynamokv.errors import NoSnapshot
 from dynamokv.types import NodeId
 from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
-
-T = TypeVar("T")
 
 PAUSES_MS: Final = (250, 500, 1000, 1000, 1000, 1000, 1000, 1000)
 """For each attempt, the longest time for which members pause their writes. A pause lasts that long
@@ -48,7 +46,7 @@ RISK: Final = "it may hold half a transaction, or an index that differs from its
 _log = get_logger("dynamokv.backup")
 
 
-def read_at_one_instant(
+def read_at_one_instant[T](
     store: BlockingStore,
     pace: Pacer,
     read: Callable[[RingRows], T],
@@ -87,7 +85,9 @@ def warn_of_no_snapshot(task: str, reason: str) -> None:
     _log.warning("this %s had no snapshot (%s), so %s", task, reason, RISK)
 
 
-def read_snapshot(store: BlockingStore, pace: Pacer, read: Callable[[RingRows], T], task: str) -> T:
+def read_snapshot[T](
+    store: BlockingStore, pace: Pacer, read: Callable[[RingRows], T], task: str
+) -> T:
     """Call ``read`` with the rows of a snapshot, and again with a new snapshot if that is lost.
     Raises ``SnapshotLost`` after the last attempt."""
     present = RingRows(store, pace)

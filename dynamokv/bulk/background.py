@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from dynamokv.util.threads import CallbackThread
 
-T = TypeVar("T")
 
-
-def in_background(work: Callable[[], T]) -> Future[T]:
+def in_background[T](work: Callable[[], T]) -> Future[T]:
     """Run ``work`` in a new thread. If Python can start no more threads, run it in this thread."""
     future: Future[T] = Future()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from enum import StrEnum
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.api.serializers.key_names import whole_key
 from dynamokv.records.keys import atomic_name
@@ -30,7 +30,7 @@ class Effect(StrEnum):
     UNCHANGED = "unchanged"
 
 
-Effects: TypeAlias = dict[bytes, Effect]
+type Effects = dict[bytes, Effect]
 """The effect on each key that gets its state from the backup or file, by storage name. A key that
 is skipped, and so keeps its state in the ring, is not listed."""
 

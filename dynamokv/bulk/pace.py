@@ -17,7 +17,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Final, TypeVar
+from typing import Final
 
 from dynamokv.api.atomic.pacing import within_rate
 from dynamokv.api.blocking import BlockingStore
@@ -27,8 +27,6 @@ from dynamokv.bulk.background import in_background
 from dynamokv.errors import Overloaded, QuorumError, UsageError, repr_of
 from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
-
-T = TypeVar("T")
 
 RETRY_SECONDS: Final = 120.0
 """How long a request is retried: longer than a member takes to restart."""
@@ -64,7 +62,7 @@ class Pacer:
         """Let time pass on the clocks of the ring. For a simulated ring, that is virtual time."""
         self._store.sleep(seconds)
 
-    def begin(self, call: Callable[[], Call[T]]) -> Future[T]:
+    def begin[T](self, call: Callable[[], Call[T]]) -> Future[T]:
         """Start ``run(call)`` in a new thread. It runs in the calling thread instead if the task
         pauses between requests, or if the ring is simulated, since a simulation has only one
         thread."""
@@ -74,7 +72,7 @@ class Pacer:
         future.set_result(self.run(call))
         return future
 
-    def run(self, call: Callable[[], Call[T]], *, rests: bool = True) -> T:
+    def run[T](self, call: Callable[[], Call[T]], *, rests: bool = True) -> T:
         """Run the call that the function ``call`` returns, with retries. It must be safe to repeat.
 
         With ``rests``, a pause follows the call, as long as ``share`` demands.

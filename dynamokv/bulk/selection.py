@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.api.serializers.key_names import shown
@@ -27,10 +27,10 @@ from dynamokv.errors import UsageError
 from dynamokv.records.key_kinds import COUNTERS, KeyKind, item_key, kind_of, own_key, split_item
 from dynamokv.records.keys import atomic_name, name_of, split_name
 
-Keys: TypeAlias = Key | Iterable[Key] | None
+type Keys = Key | Iterable[Key] | None
 """One word of a selection, several, or None for no restriction."""
 
-Word: TypeAlias = tuple[str, bytes]
+type Word = tuple[str, bytes]
 """What a word names, such as ``"bucket"``, and the word itself."""
 
 PREFIXES_MAX: Final = 64

@@ -48,12 +48,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from hashlib import blake2b
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
 
-Context: TypeAlias = Mapping[Actor, int]
+type Context = Mapping[Actor, int]
 """Version vector: actor -> the time up to which all its writes to the key are known. Immutable."""
 
 FLOOR: Final = Actor(b"\0\0\0floor")

@@ -47,10 +47,8 @@ class BucketActions(NamedTuple):
         connection.add_ring(parser)
         add = parser.add_argument
         actions = f"{self._in_words} (default: list)"
-        # These two positional arguments are made optional by hand. With nargs="?", Python 3.11
-        # would refuse them when they follow an option.
-        add("action", default="list", metavar="[ACTION]", help=actions).required = False
-        add("name", metavar="[NAME]", help=f"the name of the {self.noun}").required = False
+        add("action", nargs="?", default="list", metavar="ACTION", help=actions)
+        add("name", nargs="?", metavar="NAME", help=f"the name of the {self.noun}")
         add_bucket(parser, required=False)
 
     def check(self, arguments: argparse.Namespace) -> None:

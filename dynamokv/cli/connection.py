@@ -22,7 +22,7 @@ from dataclasses import replace
 from functools import partial
 from os import fsencode
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import quote, unquote
 
 import dynamokv
@@ -32,7 +32,7 @@ from dynamokv.config import client_of, parsing, ring_addresses, setting
 from dynamokv.config.url import is_url, load, parse
 from dynamokv.util.addresses import split_address
 
-Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
+type Store = dynamokv.Client | dynamokv.Node
 """A client, or a process that is attached to a shared member."""
 
 FROM_SETTINGS: Final = "-"

@@ -469,8 +469,7 @@ def _add_adapter(parser: argparse.ArgumentParser, help: str) -> None:
 
 
 def _add_file(parser: argparse.ArgumentParser, name: str, help: str) -> None:
-    # With nargs="?", Python 3.11 would refuse the file after an option.
-    parser.add_argument("file", default=STANDARD, metavar=f"[{name}]", help=help).required = False
+    parser.add_argument("file", nargs="?", default=STANDARD, metavar=name, help=help)
 
 
 def _add_format(parser: argparse.ArgumentParser, formats: Sequence[str], default: str) -> None:

@@ -234,7 +234,7 @@ def _plain_value(content: bytes) -> Any:
     store's own, so that no pickle is loaded."""
     try:
         return plain(decode(Scope(), content), JSON_TYPES)
-    except (SerializationError, TypeError):
+    except SerializationError, TypeError:
         return stored(content)
 
 

@@ -153,7 +153,7 @@ class KeyKinds:
             if named not in self._buckets or self._has_value(named):
                 return
             kinds = self._kinds_with(lambda it: it is not named and self._has_value(it))
-        except (QuorumError, Overloaded):
+        except QuorumError, Overloaded:
             return  # In an outage, the option is the only way to write.
         if kinds:
             raise UsageError(

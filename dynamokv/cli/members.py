@@ -130,12 +130,12 @@ def stay(arguments: argparse.Namespace) -> int:
 
 def _add_member(parser: argparse.ArgumentParser, verb: str) -> None:
     _add_change(parser)
-    # With nargs="?", Python 3.11 would refuse the member after an option.
     parser.add_argument(
         "member",
-        metavar="[MEMBER]",
+        nargs="?",
+        metavar="MEMBER",
         help=f"address or id of the member that should {verb} (default: the member at ADDRESS)",
-    ).required = False
+    )
 
 
 def _change_member(arguments: argparse.Namespace, verb: str, done: str) -> int:
@@ -176,14 +176,12 @@ def remove(arguments: argparse.Namespace) -> int:
 
 def recover_arguments(parser: argparse.ArgumentParser) -> None:
     _add_change(parser)
-    # With nargs="*", Python 3.11 refuses members that follow an option.
     parser.add_argument(
         "lost",
-        nargs="+",
-        default=[],
-        metavar="[MEMBER]",
+        nargs="*",
+        metavar="MEMBER",
         help="addresses or ids of the lost members (default: all that stay down)",
-    ).required = False
+    )
     parser.add_argument(
         "--accept-loss",
         action="store_true",

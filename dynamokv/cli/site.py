@@ -15,7 +15,7 @@ import warnings
 from collections.abc import Callable, Sequence
 from functools import partial
 from os import fsencode
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import quote
 
 from dynamokv.cli import connection
@@ -51,7 +51,7 @@ class SiteCache(NamedTuple):
     stored_value: Callable[[Any], Any]
 
 
-CacheOf: TypeAlias = Callable[[str | None, bool, int | None], SiteCache]
+type CacheOf = Callable[[str | None, bool, int | None], SiteCache]
 """Finds a cache by the options ``--cache``, ``--session`` and ``--version``."""
 
 

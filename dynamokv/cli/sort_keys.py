@@ -49,7 +49,7 @@ def _parsed(part: str) -> SortKeyPart:
         if not re.match(f"{_DATE}[T ][0-9]", part):
             return UUID(part) if re.fullmatch(_UUID, part) else part
         moment = datetime.fromisoformat(part)
-    except (ValueError, InvalidOperation):
+    except ValueError, InvalidOperation:
         raise InvalidKey(
             f"{part!r:.80} is no valid number, date or time: write 7.5, 2027-01-09 or "
             "2027-01-09T12:00Z, or put text in double quotes"

@@ -49,7 +49,7 @@ def run(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _lines(arguments: argparse.Namespace) -> Generator[str, None, None]:
+def _lines(arguments: argparse.Namespace) -> Generator[str]:
     """A line for each value that the key takes. A client can either decode values with the default
     serializer, or return the raw bytes that a custom serializer has stored, but not both. So when a
     value arrives that the present client cannot read, this connects a client of the other kind."""
@@ -131,6 +131,6 @@ def reader_is_gone() -> bool:
     try:
         poll = select.poll()
         poll.register(sys.stdout, select.POLLERR | select.POLLHUP)
-    except (AttributeError, OSError):  # no poll on this system, or stdout is no file
+    except AttributeError, OSError:  # no poll on this system, or stdout is no file
         return False
     return any(events & (select.POLLERR | select.POLLHUP) for _, events in poll.poll(0))

@@ -13,14 +13,14 @@ from collections.abc import Callable
 from functools import partial, reduce
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.config.parsing import accepts, text, unquoted
 from dynamokv.errors import repr_of
 from dynamokv.ports import StorageEngine
 from dynamokv.util.interrupts import raise_interrupt
 
-EngineSetting: TypeAlias = Callable[[Path], StorageEngine] | str | None
+type EngineSetting = Callable[[Path], StorageEngine] | str | None
 
 ENTRY_POINTS: Final = "dynamokv.engines"
 """The group of entry points in which another package can register its engines."""

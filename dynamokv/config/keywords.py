@@ -10,7 +10,7 @@ the ``...Overrides`` classes leave out the named parameters of ``join`` and ``co
 
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Literal, TypeAlias, TypedDict
+from typing import Literal, TypedDict
 
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.engines import EngineSetting
@@ -19,9 +19,9 @@ from dynamokv.security.secret import Secret
 from dynamokv.types import Durability, Level, RateLimit
 from dynamokv.util.durations import Duration
 
-_Seconds: TypeAlias = Duration | str
-_Bytes: TypeAlias = int | str
-_Rate: TypeAlias = RateLimit | str | float
+_Seconds = Duration | str
+_Bytes = int | str
+_Rate = RateLimit | str | float
 """In these three types, a string may have a unit: ``"500ms"``, ``"64MiB"``, ``"100/s"``."""
 
 

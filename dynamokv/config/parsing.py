@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Mapping
 from math import inf
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.errors import UsageError, repr_of
@@ -38,7 +38,7 @@ from dynamokv.util.durations import in_seconds
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.version import PREVIOUS_RELEASE
 
-Parser: TypeAlias = Callable[[Any], Any]
+type Parser = Callable[[Any], Any]
 
 _TRUE: Final = frozenset({"1", "true", "yes", "on", "y", "t"})
 _FALSE: Final = frozenset({"0", "false", "no", "off", "n", "f"})
@@ -536,7 +536,7 @@ def accepts(method: Any, *arguments: object, **keywords: object) -> bool:
     except TypeError as error:
         raise_interrupt(error)
         return False
-    # A function in C may have no signature. Python 3.14 evaluates annotations for it.
+    # A function in C may have no signature. Evaluating an annotation may raise NameError.
     except (ValueError, NameError) as error:
         raise_interrupt(error)
     return True

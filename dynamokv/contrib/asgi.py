@@ -19,7 +19,7 @@ import asyncio
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, MutableMapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
-from typing import Any, Final, TypeAlias, Unpack
+from typing import Any, Final, Unpack
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.for_adapters.any_store import (
@@ -35,9 +35,9 @@ from dynamokv.types import Consistency
 from dynamokv.util.durations import Duration
 from dynamokv.wire.status import Status
 
-Message: TypeAlias = MutableMapping[str, Any]
-Receive: TypeAlias = Callable[[], Awaitable[Message]]
-Send: TypeAlias = Callable[[Message], Awaitable[None]]
+type Message = MutableMapping[str, Any]
+type Receive = Callable[[], Awaitable[Message]]
+type Send = Callable[[Message], Awaitable[None]]
 
 _given: Final[list[Any]] = []
 """Stores that were passed to ``using``, the innermost last."""

@@ -24,7 +24,7 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.blocking import BlockingStore
@@ -61,8 +61,8 @@ class Gap(enum.Enum):
 
 MISSED: Final = Gap.MISSED
 
-Payload: TypeAlias = str | bytes
-StoreGetter: TypeAlias = Callable[[], BlockingStore]
+Payload = str | bytes
+type StoreGetter = Callable[[], BlockingStore]
 
 
 @traced(others="publish", store=None)

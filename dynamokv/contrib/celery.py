@@ -30,7 +30,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import dynamokv
 from dynamokv.api.large.bucket import LargeBucket
@@ -63,8 +63,6 @@ from dynamokv.contrib.celery_waits import (
     current_wait,
     timeout_of_caller,
 )
-
-T = TypeVar("T")
 
 log = get_logger("dynamokv.celery")
 
@@ -175,7 +173,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         """Return whether a retry may cure this error."""
         return isinstance(exc, TRANSIENT)
 
-    def _retried(self, call: Callable[[], T]) -> T:
+    def _retried[T](self, call: Callable[[], T]) -> T:
         """Retry a call as Celery does. Celery itself retries only ``get`` and ``set``."""
         retries = 0
         while True:
@@ -195,7 +193,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         """The pause between retries, also between those of Celery."""
         (current_wait.get() or ResultWait(None)).sleep(amount)
 
-    def _read(self, call: Callable[[], T]) -> T:
+    def _read[T](self, call: Callable[[], T]) -> T:
         """Run a read within the deadline of the current wait, if there is one. ``wait.read`` also
         retries during a short outage. With ``always_retry``, the callers of this method retry
         instead, so the read goes through ``wait.run``, which does not."""

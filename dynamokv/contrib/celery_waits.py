@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar, copy_context
 from queue import Empty, Queue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from celery import states
 from celery.exceptions import TimeoutError as CeleryTimeout
@@ -32,8 +32,6 @@ from dynamokv.contrib.celery_chords import tasks_of
 from dynamokv.util.durations import saturated
 from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import MaskedThread
-
-T = TypeVar("T")
 
 TRANSIENT: Final = (dynamokv.QuorumError, dynamokv.Overloaded, dynamokv.JoinTimeout)
 """Errors of a ring that is unreachable or busy."""
@@ -80,7 +78,7 @@ class ResultWait:
         """Pause, but not beyond the deadline."""
         time.sleep(self.within(seconds))
 
-    def read(self, call: Callable[[], T]) -> T:
+    def read[T](self, call: Callable[[], T]) -> T:
         """Like ``run``. After the first answer, it also retries for ``OUTAGE_SECONDS``."""
         retry_until = monotonic() + OUTAGE_SECONDS
         while True:
@@ -94,7 +92,7 @@ class ResultWait:
                 self._has_begun = True
                 return answer
 
-    def run(self, call: Callable[[], T]) -> T:
+    def run[T](self, call: Callable[[], T]) -> T:
         """Return what a call returns, or give it up at the deadline."""
         seconds = max(self._deadline - monotonic(), ANSWER_SECONDS)
         if seconds > threading.TIMEOUT_MAX:

@@ -292,7 +292,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
             raise TypeError(f"a message must be a dict, not {type(message).__name__}")
         try:
             return encode_value(message, CBOR)
-        except (SerializationError, ValueTooLarge):
+        except SerializationError, ValueTooLarge:
             # The message may be refused only for a detail, such as the time zone of a datetime.
             # While a ring's upgrade is unfinished, such details are dropped instead, and the
             # message is accepted. To ask whether the ring is upgrading, we must wait for the store

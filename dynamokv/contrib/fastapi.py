@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterator
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from fastapi import Depends
 from fastapi.requests import HTTPConnection
@@ -70,10 +70,10 @@ async def get_blocking_kv(connection: HTTPConnection) -> BlockingStore:
     return store if isinstance(store, BlockingStore) else store.blocking
 
 
-KV: TypeAlias = Annotated[AsyncStore, Depends(get_kv)]
+KV = Annotated[AsyncStore, Depends(get_kv)]
 """The annotation of the store in an ``async def`` handler."""
 
-BlockingKV: TypeAlias = Annotated[BlockingStore, Depends(get_blocking_kv)]
+BlockingKV = Annotated[BlockingStore, Depends(get_blocking_kv)]
 """The annotation of the store in a ``def`` handler."""
 
 

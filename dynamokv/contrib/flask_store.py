@@ -34,7 +34,7 @@ import re
 import secrets
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
@@ -43,7 +43,7 @@ from dynamokv.api.plumbing.atomic_request import RetryToken
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.util.logs import get_logger
 
-Entries: TypeAlias = dict[str, Any]
+type Entries = dict[str, Any]
 """The entries of a session by name, each in its stored form: usually a string in Flask's tagged
 JSON. A value that comes from format 1, or that Flask cannot encode, is stored as a list with the
 value as its only item."""

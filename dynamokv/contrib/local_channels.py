@@ -35,7 +35,7 @@ import threading
 import weakref
 from collections import Counter
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.contrib.broadcast import IDLE_SECONDS, MISSED, Mailbox, Receiver, StoreGetter, log
@@ -56,7 +56,7 @@ KEPT_SHARE: Final = 0.75
 """An overflow drops messages until this share of ``WAITING_BYTES_MAX`` is left. So the waiting
 bytes need not be counted again at the very next message."""
 
-Changes: TypeAlias = dict[str, int]
+type Changes = dict[str, int]
 """Maps a change, such as ``"group_add chat"``, to the time at which it was last made, in
 nanoseconds of the wall clock."""
 

@@ -25,7 +25,7 @@ SCHEMA_URL: Final = "https://opentelemetry.io/schemas/1.33.0"
 """The first release of the semantic conventions in which those for databases are stable."""
 
 
-class DynamoKVInstrumentor(instrumentor.BaseInstrumentor):  # type: ignore[misc, name-defined]
+class DynamoKVInstrumentor(instrumentor.BaseInstrumentor):
     """Traces the calls of all handles, buckets, locks and adapters of this process.
 
     ``instrument()`` turns tracing on, and takes an optional ``tracer_provider``.

@@ -220,7 +220,7 @@ class TracedMethod:
 
         return wrapper
 
-    def _list(self, instance: Any, items: Any) -> Generator[Any, None, None]:
+    def _list(self, instance: Any, items: Any) -> Generator[Any]:
         call = self._begin(instance)
         try:
             with closing(items):
@@ -233,7 +233,7 @@ class TracedMethod:
         finally:
             self._end(call, instance)
 
-    async def _list_async(self, instance: Any, items: Any) -> AsyncGenerator[Any, None]:
+    async def _list_async(self, instance: Any, items: Any) -> AsyncGenerator[Any]:
         call = self._begin(instance)
         try:
             async with aclosing(items):

@@ -150,7 +150,7 @@ class Collector:
             else:
                 metrics = self._store.metrics()
             return families(status, metrics | self._backlogs.figures(self._store, status))
-        except (QuorumError, Overloaded, JoinTimeout):
+        except QuorumError, Overloaded, JoinTimeout:
             return iter([_ready(False)])
 
 

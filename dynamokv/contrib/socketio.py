@@ -22,7 +22,7 @@ import uuid
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from importlib import import_module
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
@@ -40,7 +40,7 @@ with extra("socketio"):
 
 __all__ = ["AsyncDynamoManager", "DynamoManager"]
 
-Store: TypeAlias = BlockingStore | AsyncStore
+type Store = BlockingStore | AsyncStore
 
 INBOX_MAX: Final = 10_000
 INBOX_LENGTH_MAX: Final = 32 * limits.MiB
@@ -129,7 +129,7 @@ class _Manager:
     def _logging_outages(self: Any) -> Iterator[None]:
         try:
             yield
-        except (UsageError, HandleError):
+        except UsageError, HandleError:
             raise
         except DynamoKVError as error:
             self._get_logger().error("Cannot publish to dynamokv: %s", error)

@@ -41,7 +41,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from itertools import chain
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
@@ -163,7 +163,7 @@ def entries_of(
     ]
 
 
-OnFirst: TypeAlias = Callable[[dict[str, Any]], object] | None
+type OnFirst = Callable[[dict[str, Any]], object] | None
 
 
 class FirstEntry:
@@ -187,7 +187,7 @@ def _fields_of(
     """The fields for a value that is no set."""
     try:
         value = plain(_importable(scope, _decoded(scope, version.value, atomic)), types)
-    except (SerializationError, TypeError):
+    except SerializationError, TypeError:
         value = stored(version.value.removeprefix(evictable.HEADER))
     found = {"value": value} | expiry_field(version.expires_ms)
     if version.value.startswith(evictable.KINDS if atomic else evictable.HEADER):
@@ -204,7 +204,7 @@ def _plain_set(scope: Scope, items: list[bytes], types: frozenset[type]) -> Any:
         if set in types and {*map(type, values)} <= types:
             return set(values)
         return {"$set": [plain(it, types) for it in values]}
-    except (SerializationError, TypeError):
+    except SerializationError, TypeError:
         return {"$set": [*map(stored, items)]}
 
 

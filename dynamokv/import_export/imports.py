@@ -369,7 +369,7 @@ class _ImportSource:
         """The part of a file that was read; 0 for a source without a size, such as a pipe."""
         try:
             return float(min(1, self._file.tell() / os.fstat(self._file.fileno()).st_size))
-        except (OSError, AttributeError, ZeroDivisionError):
+        except OSError, AttributeError, ZeroDivisionError:
             return 0.0
 
     def _read_folder(self) -> Entries:

@@ -39,7 +39,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
@@ -61,7 +61,7 @@ from dynamokv.merkle.ranges import RANGES, RangeSums, cut_evenly
 from dynamokv.merkle.tree import FAN_OUT, LEAVES, Sums, differing
 from dynamokv.util.classes import NamedTuple
 
-Rows: TypeAlias = Iterable[tuple[bytes, bytes]]
+type Rows = Iterable[tuple[bytes, bytes]]
 """Keys and records in key order, as a scan of the store returns them."""
 
 LISTED_MAX: Final = 4096
@@ -107,7 +107,7 @@ class Done(NamedTuple):
     """The exchange has ended."""
 
 
-Next: TypeAlias = Ask | Settle | Read | Repair | Done
+type Next = Ask | Settle | Read | Repair | Done
 
 
 class Listed(NamedTuple):

@@ -10,7 +10,7 @@ partition, and at its end the position after the last key.
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.util.classes import NamedTuple
@@ -20,7 +20,7 @@ from dynamokv.wire.fields import Bulk, Cursor, Position, RowKeys, exactly
 EDGE: Final = b""
 
 
-_Leaf: TypeAlias = Annotated[int, Bounds(most=LEAVES - 1)]
+_Leaf = Annotated[int, Bounds(most=LEAVES - 1)]
 
 
 def _has_whole_branches(sums: bytes) -> bool:
@@ -175,6 +175,6 @@ class DamagedCopy(NamedTuple):
     ends: Parallel[list[Position]]
 
 
-Question: TypeAlias = CompareRoot | CompareLeaves | CompareRanges | CompareKeys
-Answer: TypeAlias = Branches | Differing | DifferingRanges | Compared | DamagedCopy
+Question = CompareRoot | CompareLeaves | CompareRanges | CompareKeys
+Answer = Branches | Differing | DifferingRanges | Compared | DamagedCopy
 """The questions and answers in the exchange of one partition."""

@@ -276,7 +276,7 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     try:
         layout = _ONE_VALUE[record[5]]
         start, context, dot, flags, length = layout.unpack_from(record)
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         return 0
     time: int
     actor, time = _ENTRY.unpack(dot)

@@ -83,7 +83,7 @@ def admit(
 ) -> Moves:
     """The planned moves that begin now. They are booked in the ledger."""
     pace = _ExtraCopies(record, presence, extra_share)
-    admitted = Moves()
+    admitted: Moves = {}
     staying = ids_in_state(record.members, MemberState.UP)
     for partition in sorted(planned, key=lambda it: len(staying.intersection(record.owners[it]))):
         following = planned[partition]

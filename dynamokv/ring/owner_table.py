@@ -28,11 +28,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache
 from itertools import chain
 from math import ceil, floor
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.ring.quotas import Weighted, zones_of
 
-Copyset: TypeAlias = tuple[int, ...]
+type Copyset = tuple[int, ...]
 """The owners of a partition, in ascending order."""
 
 COPY: Final = 1 << 20

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Set
-from typing import TypeAlias
 
 from dynamokv import limits
 from dynamokv.ring import planner
@@ -23,7 +22,7 @@ from dynamokv.ring.regions import Owners, Region, final_owners, region_in, regio
 from dynamokv.ring.stepwise import Stepwise, at_once
 from dynamokv.types import NodeId
 
-Moves: TypeAlias = dict[int, Owners]
+type Moves = dict[int, Owners]
 """By partition, its next owners."""
 
 

@@ -12,13 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Set
 from functools import cached_property
-from typing import TypeAlias
 
 from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.ring.regions import Owners, groups_at, have_all_writes
 from dynamokv.types import REGIONAL, SLOPPY, Consistency, NodeId, replicas_needed
 
-Quantifier: TypeAlias = Callable[[Iterable[bool]], bool]
+type Quantifier = Callable[[Iterable[bool]], bool]
 """``all`` or ``any``: whether something has to hold for all partitions, or for at least one."""
 
 

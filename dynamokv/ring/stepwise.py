@@ -4,15 +4,11 @@ planner's functions are generators, which pause after each pass over the partiti
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from typing import ParamSpec, TypeAlias, TypeVar
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
-Stepwise: TypeAlias = Generator[None, None, T]
+type Stepwise[T] = Generator[None, None, T]
 
 
-def at_once(function: Callable[P, Stepwise[T]]) -> Callable[P, T]:
+def at_once[**P, T](function: Callable[P, Stepwise[T]]) -> Callable[P, T]:
     """The same function without its pauses."""
 
     def run(*arguments: P.args, **options: P.kwargs) -> T:

@@ -72,7 +72,7 @@ def boot_id() -> str:
     """The id of this boot of this machine, or ``""`` where the kernel has none."""
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_bytes().decode().strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

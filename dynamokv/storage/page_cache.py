@@ -73,5 +73,5 @@ def _try_read(descriptor: int, buffer: bytearray, offset: int) -> bool:
         return libc.read_nowait(descriptor, buffer, offset) == len(buffer)
     except BlockingIOError:
         return False
-    except (OSError, AttributeError, NotImplementedError):
+    except OSError, AttributeError, NotImplementedError:
         raise WouldBlock from None

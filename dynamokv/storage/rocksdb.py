@@ -52,7 +52,7 @@ import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from dynamokv.errors import ConfigError, CorruptionError, DataDirLocked, DiskFull, StorageError
 from dynamokv.limits import KiB, MiB
@@ -422,7 +422,7 @@ except ImportError as error:
 else:
     _missing = None
 
-Tune: TypeAlias = "Callable[[rocksdict.Options], None]"
+type Tune = Callable[[rocksdict.Options], None]
 """A function that changes RocksDB's options in place."""
 
 CLOSED: Final = "the store was closed"

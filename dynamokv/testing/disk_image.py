@@ -14,7 +14,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from dynamokv.testing.disk_faults import os_error
 
@@ -109,8 +109,8 @@ class Directory:
         self.durable: dict[str, Node] = {}
 
 
-Node: TypeAlias = Inode | Directory
-Names: TypeAlias = dict[str, Node]
+type Node = Inode | Directory
+type Names = dict[str, Node]
 
 
 class NameChange(NamedTuple):
@@ -128,7 +128,7 @@ class NameChange(NamedTuple):
             names[self.name] = self.node
 
 
-Step: TypeAlias = tuple[NameChange, ...]
+type Step = tuple[NameChange, ...]
 """Changes of names that happen together, atomically. A rename, for example, has two."""
 
 

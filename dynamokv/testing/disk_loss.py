@@ -25,7 +25,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import count
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.testing.disk_image import (
     Directory,
@@ -66,7 +66,7 @@ class Scatter:
     seed: int
 
 
-Loss: TypeAlias = Kill | PowerCut | Scatter
+Loss = Kill | PowerCut | Scatter
 
 USUAL_LOSSES: Final[tuple[Loss, ...]] = (
     Kill(),

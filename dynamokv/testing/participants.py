@@ -10,13 +10,13 @@ the protocol knows in that process, such as its view of the ring.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, TypeAlias
+from typing import Any
 
 from dynamokv.errors import UsageError, repr_of
 from dynamokv.testing.handles import Participant, SimulatedClient, SimulatedNode
 from dynamokv.testing.session import SimulatedSession
 
-Which: TypeAlias = SimulatedNode | SimulatedClient | str | int
+type Which = SimulatedNode | SimulatedClient | str | int
 """A member or a client, or its name. A member may also be given by its index, from 0."""
 
 

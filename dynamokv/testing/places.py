@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import combinations
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.errors import UsageError
 from dynamokv.testing.simulation.network import Network, Place
 from dynamokv.util.durations import Duration, in_seconds
 
-RoundTrips: TypeAlias = Duration | Mapping[tuple[str, str], Duration]
+type RoundTrips = Duration | Mapping[tuple[str, str], Duration]
 """Either one round-trip time for all pairs of places, or a time for each pair of names."""
 
 ROUND_TRIP_SECONDS_MAX: Final = 2.0

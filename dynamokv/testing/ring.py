@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import attrgetter
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from dynamokv import limits
 from dynamokv.api.for_adapters.internals import Internals
@@ -489,7 +489,7 @@ class Ring(Closing):
             )
 
 
-RingFactory: TypeAlias = Callable[..., Ring]
+RingFactory = Callable[..., Ring]
 """The fixture ``dynamokv_ring``. It takes the arguments of ``Ring``, and uses the test's seed."""
 
 

@@ -25,7 +25,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import closing
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv.api.plumbing.drivers import Future
 from dynamokv.api.plumbing.replies import error_without_answer
@@ -140,9 +140,6 @@ class SimulatedScheduler(Scheduler):
         )
 
 
-T = TypeVar("T")
-
-
 class SimulatedSession(Access):
     """The session of one machine, whose process may be restarted.
 
@@ -186,7 +183,7 @@ class SimulatedSession(Access):
         self.running()
         return self._scheduler
 
-    def view(self, function: Callable[[Process], T]) -> T:
+    def view[T](self, function: Callable[[Process], T]) -> T:
         """Call a function with the process. Raises as ``running`` does."""
         return function(self.running())
 
@@ -232,7 +229,7 @@ class SimulatedSession(Access):
         if running_loop() is not None:
             raise UsageError(ON_THE_LOOP)
 
-    def await_on_loop(
+    def await_on_loop[T](
         self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
     ) -> T:
         """Run a coroutine function of the handle on a loop of its own. ``seconds`` is ignored,

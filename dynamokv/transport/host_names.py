@@ -21,7 +21,6 @@ import ipaddress
 import socket
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import TypeAlias
 
 from dynamokv import limits
 from dynamokv.util.logs import get_logger
@@ -29,7 +28,7 @@ from dynamokv.util.threads import OwnThread
 
 log = get_logger("dynamokv.transport")
 
-LookUp: TypeAlias = Callable[[str], Iterable[str]]
+type LookUp = Callable[[str], Iterable[str]]
 """All addresses of a host name. May block. Raises ``OSError`` or ``UnicodeError`` if there are
 none."""
 

@@ -14,11 +14,11 @@ from contextlib import closing
 from ipaddress import ip_address
 from pathlib import Path
 from struct import pack, unpack, unpack_from
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.util.resources import NO_DESCRIPTOR
 
-SocketAddress: TypeAlias = tuple[str, int]
+type SocketAddress = tuple[str, int]
 
 LISTENING: Final = ("0.0.0.0", 0)
 """The remote address of a socket that listens."""

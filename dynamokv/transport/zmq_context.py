@@ -32,7 +32,6 @@ import zmq
 from dynamokv.errors import ResourceExhausted
 from dynamokv.limits import MiB
 from dynamokv.util import resources
-from dynamokv.util.threads import is_refused_at_exit
 
 _close: Callable[[int], object] = os.close
 """``close`` that keeps the GIL, unless this Python was built without ``ctypes``."""
@@ -114,14 +113,14 @@ def _may_batch() -> bool:
         try:
             is_usual = os.sched_getscheduler(0) == os.SCHED_OTHER
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_getparam(0))
-        except (AttributeError, OSError):
+        except AttributeError, OSError:
             is_usual = False
         answer.put(is_usual)
 
     try:
         start_new_thread(probe, ())
         return answer.get(timeout=THREAD_SECONDS)
-    except (RuntimeError, MemoryError, Empty):
+    except RuntimeError, MemoryError, Empty:
         return False
 
 
@@ -143,8 +142,7 @@ def _try_threads_and_memory() -> None:
     except OSError as error:
         raise ResourceExhausted("out of memory: ZeroMQ cannot be started") from error
     except (RuntimeError, MemoryError) as error:
-        if not is_refused_at_exit(error):  # that does not concern the threads of libzmq
-            raise resources.no_thread("ZeroMQ", error) from error
+        raise resources.no_thread("ZeroMQ", error) from error
     finally:
         ended = [over.acquire(timeout=THREAD_SECONDS) for over in started]
     if not all(ended):

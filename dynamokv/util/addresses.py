@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 import socket
-from ipaddress import ip_address
+from ipaddress import IPv4Address, ip_address
 from typing import Final
 
 PORT_MAX: Final = 65_535
@@ -76,7 +76,7 @@ def _spelled_host(host: str, text: str) -> str:
                 f"brackets, not {text!r}"
             ) from None
         return name
-    if number.version == 4:
+    if isinstance(number, IPv4Address):
         return str(number)
     if number.is_unspecified:
         return "[::]"  # also with a scope, which changes nothing

@@ -6,21 +6,17 @@ all classes share this code. ``python -m benchmarks stdlib`` measures the gain.
 Rules:
     - Type checkers and users of the classes see no difference.
     - A module that defines named tuples postpones its annotations (``from __future__``). Otherwise,
-      from Python 3.14 on, the fields are not known yet when the class is created.
+      the fields are not known yet when the class is created.
     - An unknown version of Python gets ``typing.NamedTuple``.
 """
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from types import MethodType
-from typing import TYPE_CHECKING, ParamSpec, TypeAlias, TypeVar
+from typing import TYPE_CHECKING
 
 from dynamokv.version import IS_KNOWN_PYTHON
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 if TYPE_CHECKING or not IS_KNOWN_PYTHON:
     from typing import NamedTuple as NamedTuple
@@ -49,8 +45,7 @@ else:
         def _replace(self, /, **changes):
             made = tuple.__new__(type(self), map(changes.pop, self._fields, self))
             if changes:
-                error = TypeError if sys.version_info >= (3, 13) else ValueError
-                raise error(f"Got unexpected field names: {list(changes)!r}")
+                raise TypeError(f"Got unexpected field names: {list(changes)!r}")
             return made
 
         __replace__ = _replace  # for ``copy.replace``
@@ -95,12 +90,12 @@ else:
     NamedTuple = type.__new__(_Maker, "NamedTuple", (), {})
 
 if TYPE_CHECKING:
-    AnyNamedTuple: TypeAlias = NamedTuple
+    AnyNamedTuple = NamedTuple
 else:
     AnyNamedTuple = tuple  # ``typing.NamedTuple`` is a function, which no union accepts
 
 
-def constructor(cls: Callable[P, T]) -> Callable[P, T]:
+def constructor[**P, T](cls: Callable[P, T]) -> Callable[P, T]:
     """A function that builds this named tuple, with the same checks as a call of the class, in
     about half the time. Calling a class is slower because it leaves the interpreter's loop, and
     packs the keywords into a dict. Use this function for the messages and effects that every get

@@ -5,9 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 from math import inf
 from sys import float_info
-from typing import TypeAlias
 
-Duration: TypeAlias = float | timedelta
+Duration = float | timedelta
 """A length of time, such as a ``ttl`` or a ``timeout``: a number of seconds, or a ``timedelta``."""
 
 

@@ -11,12 +11,9 @@ import ast
 import inspect
 from functools import cache
 from itertools import pairwise
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def with_field_docs(cls: type[T]) -> type[T]:
+def with_field_docs[T](cls: type[T]) -> type[T]:
     """Make the docstring of a class end with those of its public fields, also inherited ones."""
     cls.__doc__ = _LazyDocstring(cls.__doc__ or "")
     return cls
@@ -27,7 +24,7 @@ def field_docs(cls: type) -> dict[str, str]:
     """The docstring of each public field that this class itself declares."""
     try:
         definition = ast.parse(inspect.getsource(cls)).body[0]
-    except (OSError, TypeError, SyntaxError):  # no source, or a file that was replaced
+    except OSError, TypeError, SyntaxError:  # no source, or a file that was replaced
         return {}
     found = {}
     for pair in pairwise(ast.iter_child_nodes(definition)):

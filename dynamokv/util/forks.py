@@ -19,11 +19,9 @@ import os
 from _thread import RLock
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from dynamokv.util.system import IS_POSIX
-
-T = TypeVar("T")
 
 
 class HomeProcess:
@@ -71,20 +69,20 @@ if IS_POSIX:
     os.register_at_fork(after_in_child=origin)
 
 
-def in_child(action: Callable[[], T]) -> Callable[[], T]:
+def in_child[T](action: Callable[[], T]) -> Callable[[], T]:
     """Run an action in every child from now on. This is also a decorator."""
     _actions.append(action)
     return action
 
 
-def before_fork(action: Callable[[], T]) -> Callable[[], T]:
+def before_fork[T](action: Callable[[], T]) -> Callable[[], T]:
     """Run an action before every fork by Python from now on. This is also a decorator."""
     if IS_POSIX:
         os.register_at_fork(before=action)
     return action
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """Holds one object for each process, so that a forked child makes its own. ``make`` must not
     start any work, because two threads may call it at once, and one of the results is then
     discarded."""

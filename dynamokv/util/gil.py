@@ -27,7 +27,7 @@ try:
 except ImportError:
     ctypes = None  # type: ignore[assignment]
 
-HAS_GIL: Final[bool] = getattr(sys, "_is_gil_enabled", lambda: True)()
+HAS_GIL: Final[bool] = sys._is_gil_enabled()
 
 
 def c_function(name: str, result: str, *arguments: str, library: str | None = None) -> Any:
@@ -40,7 +40,7 @@ def c_function(name: str, result: str, *arguments: str, library: str | None = No
         return None
     try:
         function = ctypes.PyDLL(library, use_errno=True)[name]
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     function.restype = getattr(ctypes, f"c_{result}")
     function.argtypes = [getattr(ctypes, f"c_{argument}") for argument in arguments]

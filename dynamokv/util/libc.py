@@ -22,7 +22,7 @@ try:
     import ctypes
 
     _library = ctypes.CDLL(None, use_errno=True) if IS_POSIX else None
-except (ImportError, OSError):
+except ImportError, OSError:
     _library = None
 else:
 

@@ -34,7 +34,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import EnumType, Flag, auto
 from functools import cache
-from typing import Annotated, Any, Final, TypeAlias, TypeVar, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, TypeVar, get_args, get_origin, get_type_hints
 
 from dynamokv import limits
 from dynamokv.util.classes import NamedTuple
@@ -140,10 +140,10 @@ class Bounds(NamedTuple):
     is_data: bool | None = None
 
 
-Parallel: TypeAlias = Annotated[_T, "parallel"]
+Parallel = Annotated[_T, "parallel"]
 """A list of the same length as the last list before it that is not parallel itself."""
 
-ParallelOrEmpty: TypeAlias = Annotated[_T, "parallel", "or empty"]
+ParallelOrEmpty = Annotated[_T, "parallel", "or empty"]
 
 
 class WireField(NamedTuple):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from dynamokv import limits
 from dynamokv.records import keys
@@ -23,33 +23,33 @@ def exactly(length: int) -> Bounds:
     return Bounds(length, length, is_data=False)
 
 
-Duration: TypeAlias = Annotated[int, Bounds(most=limits.DURATION_MS_MAX)]
+Duration = Annotated[int, Bounds(most=limits.DURATION_MS_MAX)]
 """Milliseconds."""
-Level: TypeAlias = Annotated[int, Bounds(most=int(Consistency.ALL))]
+Level = Annotated[int, Bounds(most=int(Consistency.ALL))]
 """A consistency level: the number of a ``Consistency``, or a number of replicas."""
-PartitionNumber: TypeAlias = Annotated[int, Bounds(most=limits.PARTITIONS_MAX)]
+PartitionNumber = Annotated[int, Bounds(most=limits.PARTITIONS_MAX)]
 
-Bulk: TypeAlias = Annotated[int, Bounds(is_data=True)]
+Bulk = Annotated[int, Bounds(is_data=True)]
 """An integer in a long list, which ``message_bytes`` counts as payload."""
 
-MemberId: TypeAlias = Annotated[bytes, exactly(NODE_ID_BYTES)]
-Value: TypeAlias = Annotated[bytes, Bounds(most=limits.VALUE_BYTES_MAX)]
+MemberId = Annotated[bytes, exactly(NODE_ID_BYTES)]
+Value = Annotated[bytes, Bounds(most=limits.VALUE_BYTES_MAX)]
 
-Label: TypeAlias = Annotated[bytes, Bounds(is_data=False)]
+Label = Annotated[bytes, Bounds(is_data=False)]
 """A short byte string, such as a context, a checksum or a ballot. It does not count in the
 estimated size of its message."""
 
-Name: TypeAlias = Annotated[bytes, Bounds(test=keys.is_name)]
-Names: TypeAlias = Annotated[list[Name], Bounds(least=1, distinct=True)]
-AnyName: TypeAlias = Annotated[bytes, Bounds(test=keys.is_any_name)]
+Name = Annotated[bytes, Bounds(test=keys.is_name)]
+Names = Annotated[list[Name], Bounds(least=1, distinct=True)]
+AnyName = Annotated[bytes, Bounds(test=keys.is_any_name)]
 """The name of an ordinary or of an atomic key."""
 
-RowKeys: TypeAlias = Annotated[list[Annotated[bytes, Bounds(test=keys.is_data_row)]], DISTINCT]
-Cursor: TypeAlias = Annotated[bytes, Bounds(most=keys.ROW_KEY_BYTES_MAX, is_data=False)]
+RowKeys = Annotated[list[Annotated[bytes, Bounds(test=keys.is_data_row)]], DISTINCT]
+Cursor = Annotated[bytes, Bounds(most=keys.ROW_KEY_BYTES_MAX, is_data=False)]
 """A row key or a part of one, which bounds or selects a range. It may be empty."""
-Position: TypeAlias = Annotated[bytes, Bounds(2, keys.ROW_KEY_BYTES_MAX + 1, is_data=False)]
+Position = Annotated[bytes, Bounds(2, keys.ROW_KEY_BYTES_MAX + 1, is_data=False)]
 """A place in the order of all rows. Its first two bytes are a partition. It may be one byte longer
 than any row key, so that it can name the place right behind any row."""
 
-EncodedTopology: TypeAlias = list[Any]
+EncodedTopology = list[Any]
 """Its items are validated by ``ring.record_codec``."""

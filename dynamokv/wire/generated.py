@@ -38,7 +38,7 @@ import struct
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum
 from functools import lru_cache, partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import codec
@@ -61,11 +61,11 @@ _LENGTH: Final = "I"
 KEY_BYTES: Final = 3
 """The length of the prefix by which a message is looked up in ``READERS``."""
 
-Writers: TypeAlias = Mapping[type[Any], Callable[[Any], Sequence[bytes]]]
+Writers = Mapping[type[Any], Callable[[Any], Sequence[bytes]]]
 """For each type of message, the function that returns the parts of its bytes."""
 
-_Function: TypeAlias = Callable[..., Any]
-_Slot: TypeAlias = tuple[str, bytes | WireField]
+_Function = Callable[..., Any]
+_Slot = tuple[str, bytes | WireField]
 """A format of ``struct``, and the constant bytes or the field that it stands for."""
 
 

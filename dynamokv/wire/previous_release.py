@@ -21,7 +21,7 @@ import re
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.types import NODE_ID_BYTES
@@ -70,7 +70,6 @@ def _purpose_from_budget(message: Fetch | Replicate) -> Message:
 
 # --- causes and values, which 0.9.0 sends as texts ------------------------------------------------
 
-_WithCause = TypeVar("_WithCause", Failed, Refused, m.JoinAnswer)
 
 _DETAILS: Final = {
     Cause.CLOSING: "closing",
@@ -125,7 +124,7 @@ def _cause_as_text(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
     return (*message[: message._fields.index("detail")], detail)
 
 
-def _cause_from_text(message: _WithCause) -> _WithCause:
+def _cause_from_text[WithCause: (Failed, Refused, m.JoinAnswer)](message: WithCause) -> WithCause:
     detail = message.detail
     found = [it for it, text in _DETAILS.items() if text == detail]
     found += [it for it, phrase in _PHRASES.items() if phrase in detail]

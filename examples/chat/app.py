@@ -53,7 +53,7 @@ async def chat(socket: WebSocket, kv: KV) -> None:
                 await socket.send_json({"type": "line", **message.value})
     except* WebSocketDisconnect:
         pass
-    except* (ValidationError, KeyError):  # KeyError: a binary frame
+    except* ValidationError, KeyError:  # KeyError: a binary frame
         await socket.close(status.WS_1008_POLICY_VIOLATION, "send JSON with a name and a text")
     except* dynamokv.DynamoKVError:
         # This instance cannot reach the others. The page tries another one.

@@ -69,7 +69,7 @@ def enter(instance: Instance) -> Iterator[ClientConnection]:
             try:
                 socket = stack.enter_context(connect(f"ws://{instance.host}/chat", proxy=None))
                 break
-            except (OSError, InvalidHandshake):
+            except OSError, InvalidHandshake:
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(0.1)

@@ -24,17 +24,14 @@ class Twin(NamedTuple):
     """The attributes that its methods expect of the blocking class, separated by semicolons."""
 
 
-RUN = "_run: Callable[[Call[T]], T]"
 PAGED = "_paged: Callable[..., Iterator[Any]]"
 FILES = {
     ("asynchronous.py", "blocking.py", "store.py"): (
-        Twin(
-            "AsyncStore", "BlockingStore", "BaseStore, PointsAtCalls, Generic[V]", f"{RUN}; {PAGED}"
-        ),
+        Twin("AsyncStore", "BlockingStore", "BaseStore, PointsAtCalls", f"_run: Run; {PAGED}"),
         Twin("AsyncOrderedBucket", "OrderedBucket", "BlockingStoreMethods[V]"),
     ),
     ("atomic/asynchronous.py", "atomic/blocking.py", "atomic.py"): (
-        Twin("AsyncAtomicBucket", "AtomicBucket", "BaseStore, Generic[V]", f"_run: Run; {PAGED}"),
+        Twin("AsyncAtomicBucket", "AtomicBucket", "BaseStore", f"_run: Run; {PAGED}"),
         Twin("AsyncOrderedAtomicBucket", "OrderedAtomicBucket", "AtomicBucketMethods[V]"),
     ),
     ("sets/asynchronous.py", "sets/blocking.py", "sets.py"): (
@@ -69,6 +66,7 @@ BY_HAND = {
 
 IMPORTS = """
 from collections.abc import Callable, Iterator
+from dynamokv.api.atomic.calls import Run
 """
 """Beside those of the asyncio file. The unused ones are removed."""
 
@@ -88,10 +86,15 @@ def blocking(text):
     return text
 
 
+def class_in(text, name):
+    [kind] = [it for it in ast.parse(text).body if getattr(it, "name", "") == name]
+    return kind
+
+
 def public_methods(file, class_name):
     """The text of each by its name, with its overloads; also that of an alias."""
     text = (API / file).read_text("utf-8")
-    [kind] = [it for it in ast.parse(text).body if getattr(it, "name", "") == class_name]
+    kind = class_in(text, class_name)
     lines, found, name = text.splitlines(keepends=True), {}, "_"
     for part in kind.body[1:]:
         if not isinstance(part, ast.Expr):  # else it is the docstring of an alias
@@ -109,15 +112,17 @@ def generated_class(source, twin):
     copied = [text for name, text in methods.items() if f"{twin.blocking}.{name}" not in BY_HAND]
     body = blocking("\n".join(copied))
     body = body.replace(f"self: {twin.blocking}[", f"self: {twin.blocking}Methods[")
+    kind = class_in((API / source).read_text("utf-8"), twin.asynchronous)
+    parameters = "".join(f"[{ast.unparse(it)}]" for it in kind.type_params)
     return (
-        f"class {twin.blocking}Methods({twin.bases}):\n"
+        f"class {twin.blocking}Methods{parameters}({twin.bases}):\n"
         f'    """The methods that ``{twin.blocking}`` has from ``{twin.asynchronous}``."""\n\n'
         f"    {twin.needs}\n\n{body}\n"
     )
 
 
 def generated_file(source, handwritten, twins):
-    """Not yet formatted. It begins like the asyncio file, with its imports and type variables."""
+    """Not yet formatted. It begins like the asyncio file, with its imports."""
     text = (API / source).read_text("utf-8")
     head = text[
         text.index("from __future__") : re.search("^(@|class )", text, re.MULTILINE).start()
@@ -125,7 +130,7 @@ def generated_file(source, handwritten, twins):
     module = "dynamokv.api." + handwritten.removesuffix(".py").replace("/", ".")
     head = re.sub(rf".*from {module} import .*\n", "", blocking(head))
     head = re.sub(r"from dynamokv.api._generated.* \([^)]*\)\n", "", head)
-    head = re.sub(r"^P = .*\n", "", head, flags=re.MULTILINE).replace("\n\n", IMPORTS, 1)
+    head = head.replace("\n\n", IMPORTS, 1)
     classes = "\n".join(generated_class(source, twin) for twin in twins)
     return f'"""Generated from ``api/{source}``: edit that."""\n\n{head}\n{classes}'
 

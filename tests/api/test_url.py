@@ -282,7 +282,7 @@ print(bucket["last"])
 
 @pytest.mark.slow
 def test_buckets_and_locks_work_in_forked_children(tmp_path):
-    quiet = ("-W", "ignore::DeprecationWarning")  # of forks beside a thread, from Python 3.12 on
+    quiet = ("-W", "ignore::DeprecationWarning")  # of forks beside a thread
     command = [sys.executable, *quiet, "-c", FORKING, str(tmp_path)]
     ended = subprocess.run(
         command, cwd=ROOT, capture_output=True, text=True, timeout=50, check=False

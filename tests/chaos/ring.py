@@ -172,7 +172,7 @@ class Member:
         while True:
             try:
                 reply = pipe.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 return  # it is gone, perhaps in the middle of a message
             if "acked" in reply:
                 key, value = reply["acked"]

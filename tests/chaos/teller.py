@@ -68,7 +68,7 @@ class Teller(Worker):
             yield
         except dynamokv.Indeterminate:
             outcome = "indeterminate"
-        except (dynamokv.QuorumError, dynamokv.Overloaded):
+        except dynamokv.QuorumError, dynamokv.Overloaded:
             outcome = "refused"
         self.say({"acked": [id, outcome]})
 

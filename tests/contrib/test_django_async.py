@@ -66,7 +66,6 @@ def test_local_reads_take_no_thread_and_are_counted(cache, threaded):
     assert (threaded, lookups.hits - hits, lookups.misses - misses) == ([], 6, 3)
 
 
-@pytest.mark.skipif(not hasattr(SessionStore, "aload"), reason="needs Django 5.1")
 def test_a_session_is_loaded_without_a_thread(cache, threaded):
     store(cache, {f"{KEY_PREFIX}12345678": {"user": "ada"}})
     session = SessionStore.__new__(SessionStore)  # Its constructor needs a project's settings.

@@ -1,9 +1,6 @@
 """The serializers of django-redis."""
 
-import sys
 from typing import TYPE_CHECKING
-
-import pytest
 
 from dynamokv.contrib.django.redis_api.options import _serializer
 
@@ -11,7 +8,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="needs lazy annotations")
 def test_an_annotation_may_name_what_only_type_checkers_import():
     """The cache failed with ``NameError``."""
 

@@ -44,13 +44,11 @@ def bytecodes_of(work: Callable[[], object]) -> int:
         if event == "call":
             if not _is_ours(frame):
                 return None
-            frame.f_trace = trace  # or Python 3.13 and later miss the first call of each function
+            frame.f_trace = trace  # or Python misses the first call of each function
             frame.f_trace_opcodes, frame.f_trace_lines = True, False
         count += event == "opcode"
         return trace
 
-    # Python 3.12 reports no opcodes unless a frame has asked for them before tracing begins.
-    sys._getframe().f_trace_opcodes = sys.version_info[:2] == (3, 12)
     before = sys.gettrace()
     sys.settrace(trace)
     try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from random import Random
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
@@ -35,9 +35,6 @@ from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
 from tests.support import records as made
 from tests.support.deadlines import assert_deadlines_reported
-
-T = TypeVar("T", bound=Effect)
-M = TypeVar("M", bound=Message)
 
 NOW = time_at(START_MS)
 """The first hybrid time of a test."""
@@ -285,12 +282,12 @@ def get_request(
 # --- looking at effects ---------------------------------------------------------------------------
 
 
-def of(kind: type[T], effects: Iterable[Effect]) -> list[T]:
+def of[T: Effect](kind: type[T], effects: Iterable[Effect]) -> list[T]:
     """The effects of one kind."""
     return [effect for effect in effects if type(effect) is kind]
 
 
-def sent(kind: type[M], effects: Iterable[Effect]) -> dict[bytes, M]:
+def sent[M: Message](kind: type[M], effects: Iterable[Effect]) -> dict[bytes, M]:
     """The messages of one kind, by whom they go to; no more than one to each."""
     found = [effect for effect in of(e.Send, effects) if type(effect.message) is kind]
     by_peer: dict[bytes, Any] = {effect.peer: effect.message for effect in found}
@@ -298,7 +295,7 @@ def sent(kind: type[M], effects: Iterable[Effect]) -> dict[bytes, M]:
     return by_peer
 
 
-def only(kind: type[M], effects: Iterable[Effect]) -> M:
+def only[M: Message](kind: type[M], effects: Iterable[Effect]) -> M:
     """The one message of this kind that is sent."""
     (message,) = sent(kind, effects).values()
     return message

@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Sequence
 from fractions import Fraction
 from random import Random
-from typing import TypeAlias
 
 import pytest
 
@@ -18,7 +17,7 @@ from dynamokv.ring.quotas import zones_of
 from dynamokv.types import NodeId
 from tests.ring.rings import node_id
 
-Owners: TypeAlias = list[tuple[NodeId, ...]]
+type Owners = list[tuple[NodeId, ...]]
 
 ALL = 10**6
 

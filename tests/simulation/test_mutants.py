@@ -19,6 +19,9 @@ class Toy:
     def majority(self) -> int:
         return 4 // 2 + 1
 
+    def first[T](self, items: list[T]) -> T:
+        return items[0]
+
 
 def mutant(before="+ 1", after="", target="Toy.majority", found_by="toy") -> Mutant:
     return Mutant(f"{before} is {after}", Edit(f"{__name__}:{target}", before, after), found_by)
@@ -36,6 +39,11 @@ def _toy_kinds(monkeypatch):
 def test_seeds_are_played_until_one_finds_the_mutant_and_then_it_is_gone():
     assert hunt(mutant()) == (True, "seed 2 of toy: two leaders")
     assert Toy().majority == 3
+
+
+def test_a_generic_function_can_be_changed():
+    with mutant("[0]", "[1]", "Toy.first").edit.applied():
+        assert Toy().first("ab") == "b"
 
 
 @pytest.mark.parametrize(

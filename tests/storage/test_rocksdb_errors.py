@@ -239,7 +239,7 @@ def test_a_full_disk(tmp_path: Path) -> None:
     mount = ["mount", "-t", "tmpfs", "-o", "size=8m", "tmpfs", str(tmp_path)]
     try:
         subprocess.run([*alone, *mount], check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("no user namespaces here")
     (tmp_path / "filler.py").write_text(FILLER, "utf-8")
     script = f"""{" ".join(mount)} && "{sys.executable}" -c "$FILLER" {tmp_path}/store pass"""

@@ -57,7 +57,7 @@ def interrupted(prepare, call, ending):
             stop_at(ring, kv, point, ending)
             try:
                 call(kv)
-            except (Stopped, ClosedError):  # The cleanup of a killed process finds it closed.
+            except Stopped, ClosedError:  # The cleanup of a killed process finds it closed.
                 ring.advance(6)  # A rollback waits for the timeout of a request.
             else:
                 assert point > 1, "the call writes only one row"

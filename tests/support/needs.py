@@ -21,7 +21,7 @@ def _can_bind(host: str) -> bool:
 def _has_semaphores() -> bool:
     try:
         multiprocessing.get_context("fork").Lock()
-    except (ImportError, OSError):
+    except ImportError, OSError:
         return False
     return True
 

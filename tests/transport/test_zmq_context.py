@@ -73,7 +73,7 @@ def test_with_any_number_of_descriptors() -> None:
         with nothing_left(), descriptors_left(number):
             try:
                 start_context(10).term()
-            except (ResourceExhausted, zmq.ZMQError):
+            except ResourceExhausted, zmq.ZMQError:
                 outcomes.append(False)
             else:
                 outcomes.append(True)

@@ -27,6 +27,7 @@ ELSEWHERE = {
     ),
     "older_clients": ("upgrade/test_refusals.py", "test_a_new_ring_refuses_older_clients"),
     # These need another user, operating system or program.
+    "python_version": ("test_checks.py", "test_the_checks_run_on_the_oldest_python_that_installs"),
     "other_user": ("advice/test_hosts.py", "test_another_user_gets_in_with_the_named_setting"),
     "secret_of_user": (
         "runtime/startup/test_access.py",

@@ -97,7 +97,7 @@ def test_the_clean_up_after_an_interrupt_has_its_own_errors(handler):
     signal.signal(SIGNAL, handler)
     try:
         interrupted()
-    except (ValueError, KeyboardInterrupt):
+    except ValueError, KeyboardInterrupt:
         outcome = guarded(lambda: int("x"))
     assert outcome == "failed"
 

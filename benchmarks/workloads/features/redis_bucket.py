@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pickle
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import pydantic
 
 from benchmarks.workloads.features.steps import Steps, listed
 
-Command: TypeAlias = Sequence[Any]
+type Command = Sequence[Any]
 
 dumps: Final = pickle.dumps
 loads: Final = pickle.loads

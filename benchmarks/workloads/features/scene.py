@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from benchmarks.workloads.features.redis_bucket import RedisBucket
 from benchmarks.workloads.features.shapes import Shapes
@@ -143,7 +143,7 @@ class Scene:
         self._programs.close()
 
 
-SetUp: TypeAlias = Callable[[Scene], Play | Steps[Play]]
+type SetUp = Callable[[Scene], Play | Steps[Play]]
 
 
 def exit_status(program: subprocess.Popen[bytes]) -> int:

@@ -10,11 +10,9 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncIterable, Generator, Iterable
 from types import GeneratorType
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
-T = TypeVar("T")
-
-Steps: TypeAlias = Generator[Any, Any, T]
+type Steps[T] = Generator[Any, Any, T]
 
 
 def play(step: Any) -> Any:

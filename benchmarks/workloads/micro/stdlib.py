@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
-from typing import Final, TypeAlias
+from typing import Final
 from unittest.mock import patch
 
 import dynamokv
@@ -26,7 +26,7 @@ from benchmarks.workloads.micro.startup import SCRIPTS, reported
 from benchmarks.workloads.services.apps import compute
 from dynamokv.runtime.threads import event_loop
 
-Handle: TypeAlias = dynamokv.Node | dynamokv.Client
+type Handle = dynamokv.Node | dynamokv.Client
 
 IMPORT: Final = SCRIPTS["import"]
 UNKNOWN_VERSION: Final = "sys.hexversion = 0x03_63_00F0; "

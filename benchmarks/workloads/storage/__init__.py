@@ -20,7 +20,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.harness.machine import HAS_PROC, resident_bytes, with_peak_memory
@@ -29,8 +29,6 @@ from benchmarks.workloads.storage.engines import ENGINES, Budget
 from benchmarks.workloads.storage.steps import Steps, key_of
 from dynamokv.bench.child import Processes
 from dynamokv.limits import KiB, MiB
-
-T = TypeVar("T")
 
 SIZES: Final = {"100B": 100, "1KB": 1000}
 """The sizes of the values, in bytes."""
@@ -193,7 +191,7 @@ async def _round(
     }
     order = sorted(ENGINES, reverse=bool(number % 2))
 
-    async def both(step: Callable[..., T], *arguments: object) -> dict[str, T]:
+    async def both[T](step: Callable[..., T], *arguments: object) -> dict[str, T]:
         """Run a step on each engine. They alternate in going first."""
         order.reverse()
         return {engine: await children[engine].run(step, *arguments) for engine in order}

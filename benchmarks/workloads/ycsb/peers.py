@@ -98,7 +98,7 @@ def _is_etcd_leader(port: int) -> bool:
         with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=1.0)) as connection:
             connection.request("POST", "/v3/maintenance/status", "{}")
             status = json.load(connection.getresponse())
-    except (OSError, http.client.HTTPException, ValueError):
+    except OSError, http.client.HTTPException, ValueError:
         return False
     return "leader" in status and status["leader"] == status["header"]["member_id"]
 

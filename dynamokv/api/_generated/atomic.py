@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Never, overload
+from typing import TYPE_CHECKING, Any, Never, overload
 
 from dynamokv.api.atomic import batches, calls, updates
 from dynamokv.api.atomic.calls import AtomicEntry, Run
 from dynamokv.api.atomic.ranges import AtomicRangePages
 from dynamokv.api.atomic.watcher import AtomicWatcher
-from dynamokv.api.generics import V
 from dynamokv.api.listings import listing
 from dynamokv.api.listings.listing import Pages, PartitionKeys
-from dynamokv.api.plumbing.calls import Items, Key, T
+from dynamokv.api.plumbing.calls import Items, Key
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.api.receipts import BatchResult, complete
 from dynamokv.api.watches.watch import Watch
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
     from dynamokv.api.ordered.sort_keys import SortKeyPart
 
 
-class AtomicBucketMethods(BaseStore, Generic[V]):
+class AtomicBucketMethods[V = Any](BaseStore):
     """The methods that ``AtomicBucket`` has from ``AsyncAtomicBucket``."""
 
     _run: Run
@@ -309,7 +308,7 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         self, key: Key, default: None = None, *, timeout: Duration | None = None
     ) -> V | None: ...
     @overload
-    def get(self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
+    def get[T](self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
     def get(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Return the current value of ``key``, or ``default`` if the key does not exist. Raises
         ``ReadFailed`` or ``Unavailable`` unless a majority of the key's owners answers."""
@@ -440,7 +439,7 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         self, key: Key, default: None = None, *, timeout: Duration | None = None
     ) -> V | None: ...
     @overload
-    def pop(self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
+    def pop[T](self, key: Key, default: T, *, timeout: Duration | None = None) -> V | T: ...
     def pop(self, key: Key, default: Any = None, *, timeout: Duration | None = None) -> Any:
         """Atomically delete ``key`` and return its value, or ``default`` if the key does not exist.
         Retries after a conflicting write; ``timeout`` and errors are those of ``update``."""
@@ -548,7 +547,7 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         partial: bool = False,
     ) -> BatchResult[V | None]: ...
     @overload
-    def batch_get(
+    def batch_get[T](
         self,
         keys: Iterable[Key],
         default: T,
@@ -631,7 +630,7 @@ class AtomicBucketMethods(BaseStore, Generic[V]):
         return self._run(Rewrite(self._session, self._scope, drop, after, progress).run())
 
 
-class OrderedAtomicBucketMethods(AtomicBucketMethods[V]):
+class OrderedAtomicBucketMethods[V = Any](AtomicBucketMethods[V]):
     """The methods that ``OrderedAtomicBucket`` has from ``AsyncOrderedAtomicBucket``."""
 
     @overload

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, TypeVarTuple, overload
+from typing import TYPE_CHECKING, Any, Never, overload
 
+from dynamokv.api.atomic.calls import Run
 from dynamokv.api.batches import batches
-from dynamokv.api.generics import V
 from dynamokv.api.listings import listing
 from dynamokv.api.listings.listing import Pages, PartitionKeys
 from dynamokv.api.ordered.ranges import RangePages
 from dynamokv.api.plumbing import calls, updates
-from dynamokv.api.plumbing.calls import Call, Contexts, Items, Key, Level, PutContexts
+from dynamokv.api.plumbing.calls import Contexts, Items, Key, Level, PutContexts
 from dynamokv.api.plumbing.guesses import PointsAtCalls, refuse_keywords
 from dynamokv.api.plumbing.handles import BaseStore
 from dynamokv.api.receipts import BatchResult, Entry, Receipt, complete
@@ -32,14 +32,11 @@ if TYPE_CHECKING:
     from dynamokv.api.transactions.transactions import Transaction
     from dynamokv.api.watches.watch import Watch
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
-
-class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
+class BlockingStoreMethods[V = Any](BaseStore, PointsAtCalls):
     """The methods that ``BlockingStore`` has from ``AsyncStore``."""
 
-    _run: Callable[[Call[T]], T]
+    _run: Run
     _paged: Callable[..., Iterator[Any]]
 
     def read(
@@ -258,7 +255,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         partial: bool = False,
     ) -> BatchResult[V | None]: ...
     @overload
-    def batch_get(
+    def batch_get[T](
         self,
         keys: Iterable[Key],
         default: T,
@@ -414,7 +411,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         indexes: Iterable[Index[Any]] = (),
     ) -> AtomicBucket[Any]: ...
     @overload
-    def atomic(
+    def atomic[T](
         self,
         name: Key = "",
         *,
@@ -460,7 +457,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
             scope = with_indexes(scope, indexes)
         return AtomicBucket(self._run, scope, self._session)
 
-    def transact(
+    def transact[T, *Ts](
         self,
         fn: Callable[[Transaction, *Ts], T],
         /,
@@ -594,7 +591,7 @@ class BlockingStoreMethods(BaseStore, PointsAtCalls, Generic[V]):
         return CacheDecorator(self, ttl, key, name, lock_ttl, max_wait, evict)
 
 
-class OrderedBucketMethods(BlockingStoreMethods[V]):
+class OrderedBucketMethods[V = Any](BlockingStoreMethods[V]):
     """The methods that ``OrderedBucket`` has from ``AsyncOrderedBucket``."""
 
     @overload

@@ -47,7 +47,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from dynamokv import errors, limits
 from dynamokv.api.atomic import calls
@@ -95,8 +95,8 @@ measure the backlog, and below this size nearly every write would do so."""
 
 _VERSION_MAX: Final = 2**63 - 1
 
-IndexState: TypeAlias = Literal["building", "ready", "dropping"]
-FeedState: TypeAlias = Literal["building", "ready", "lost", "dropping"]
+type IndexState = Literal["building", "ready", "dropping"]
+type FeedState = Literal["building", "ready", "lost", "dropping"]
 
 
 class StoredIndex(NamedTuple):
@@ -460,7 +460,7 @@ def catalog_from(value: Any) -> BucketCatalog:
         catalog = BucketCatalog(value["version"], tuple(indexes), tuple(feeds))
         if catalog.as_value() == value and _is_valid(catalog):
             return _within_limits(catalog)
-    except (TypeError, LookupError, ValueError):
+    except TypeError, LookupError, ValueError:
         pass
     raise errors.SerializationError("the value is no catalog of a bucket")
 

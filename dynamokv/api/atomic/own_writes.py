@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from dynamokv import errors
 from dynamokv.api.plumbing import update_functions
@@ -25,8 +25,6 @@ from dynamokv.api.plumbing.guarded_calls import guarded
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.records.intents import intent_in
 from dynamokv.wire.messages.atomic import HOLD, INCREMENT, WRITE, AtomicRequest
-
-T = TypeVar("T")
 
 
 class OwnWrites:
@@ -63,7 +61,7 @@ class OwnWrites:
             self._is_running = False
             call_guard.reset(outside)
 
-    def __call__(self, session: Access, call: Call[T]) -> Call[T]:
+    def __call__[T](self, session: Access, call: Call[T]) -> Call[T]:
         """The same call, with its writes checked."""
         if self._outer is not None:
             call = self._outer(session, call)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
@@ -30,8 +30,6 @@ from dynamokv.util.backoff import Backoff
 from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import AtomicBatchDone, Failed
 
-T = TypeVar("T")
-
 PAUSE_SECONDS_MIN: Final = 0.02
 PAUSE_SECONDS_MAX: Final = 1.0
 """The pause after an error starts at the minimum, and doubles with each error up to the maximum."""
@@ -47,7 +45,7 @@ healthy, and its error would blame them."""
 _FAILED: Final = object()
 
 
-def paced(scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Call[T]:
+def paced[T](scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Call[T]:
     """Repeat a call while a rate limit refuses it. Gives up one default timeout after the end of
     the first wait, or at the monotonic time ``until`` if that is earlier."""
     while True:
@@ -61,7 +59,7 @@ def paced(scope: Scope, start: Callable[[], Call[T]], until: float = inf) -> Cal
             yield error.retry_after
 
 
-def within_rate(call: Call[T], wait: Callable[[float, str], Iterable[float]]) -> Call[T]:
+def within_rate[T](call: Call[T], wait: Callable[[float, str], Iterable[float]]) -> Call[T]:
     """Run a call, and repeat each single request that a rate limit refuses, also within a batch.
 
     Repeating the whole call would not do: a compare-and-set would begin again with its read, which
@@ -105,7 +103,7 @@ def _rate_limit_in(reply: object) -> RateLimited | None:
     return error if type(error) is RateLimited else None
 
 
-def each_of(
+def each_of[T](
     starts: Sequence[Callable[[], Call[T]]],
     at_once: int,
     persist: Callable[[Callable[[], Call[T]]], Call[T]],
@@ -117,7 +115,7 @@ def each_of(
     def attempt(start: Callable[[], Call[T]]) -> Call[Any]:
         try:
             return (yield from start())
-        except (QuorumError, Overloaded):
+        except QuorumError, Overloaded:
             return _FAILED
 
     results: list[T] = []
@@ -162,7 +160,7 @@ class Persistence:
         budget_ms = min(scope.budget_ms, max(self._seconds * 1000, REQUEST_MS_MIN))
         self.scope = scope._replace(budget_ms=round(budget_ms))
 
-    def __call__(self, start: Callable[[], Call[T]]) -> Call[T]:
+    def __call__[T](self, start: Callable[[], Call[T]]) -> Call[T]:
         """Repeat a call until it succeeds. Raises ``late`` if there is no time left."""
         backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         warn_at = self._now() + WARNING_SECONDS

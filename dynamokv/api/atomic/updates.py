@@ -26,7 +26,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from inspect import iscoroutine
 from random import Random
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import errors
 from dynamokv.api.atomic import calls
@@ -64,7 +64,7 @@ RESERVE_SECONDS_MAX: Final = 0.25
 long."""
 
 
-Change: TypeAlias = Callable[[bytes], tuple[bytes | None, Any]]
+type Change = Callable[[bytes], tuple[bytes | None, Any]]
 """Takes the content of a key, which is empty if it has no value. Returns the content to write, and
 the result of the call. Empty content deletes the key, and None writes nothing."""
 

@@ -64,7 +64,7 @@ class AtomicWatcher(Watcher):
                     # ``again=True`` asks the owners.
                     done = yield from calls.ask(scope, self._key, None, Action.READ, again=True)
                 break
-            except (QuorumError, Overloaded):
+            except QuorumError, Overloaded:
                 if self._now() >= until or self._keys is None:  # None: the watch has ended
                     raise
             yield RECHECK_SECONDS

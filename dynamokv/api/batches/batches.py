@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from math import ceil
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import errors, limits
 from dynamokv.api.plumbing import calls
@@ -61,10 +61,10 @@ from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.wire import messages as m
 
-Decode: TypeAlias = Callable[[Key, m.GetDone, int], Any]
+type Decode = Callable[[Key, m.GetDone, int], Any]
 """Makes the result for a key from a reply, and the key's position in it."""
 
-ValueOf: TypeAlias = Callable[[Scope, bytes, Any, bytes, Key], Any]
+type ValueOf = Callable[[Scope, bytes, Any, bytes, Key], Any]
 """Makes the result for a key from its record, as ``calls.value_of`` does."""
 
 PAUSE_SECONDS: Final = limits.QUEUE_SECONDS

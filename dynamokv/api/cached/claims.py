@@ -82,7 +82,7 @@ class ResultClaim:
         self._scheduler.post(self._task.start)
         try:
             done = yield from self._write(self.content, version, self._ttl_ms)
-        except (Overloaded, Unavailable):
+        except Overloaded, Unavailable:
             # Nothing was written. After any other error, the key may hold the claim, and
             # ``_settle`` finds that out.
             self._may_be_stored = False

@@ -15,7 +15,7 @@ from contextlib import suppress
 from datetime import timedelta
 from functools import partial, update_wrapper
 from types import FunctionType, MethodType
-from typing import Any, Concatenate, Final, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import Any, Concatenate, Final, Protocol, Self, overload
 
 from dynamokv.api.atomic import batches
 from dynamokv.api.atomic import calls as atomic_calls
@@ -35,16 +35,8 @@ from dynamokv.util.durations import Duration
 BUCKET: Final = "dynamokv.cached"
 """The atomic bucket of all cached results."""
 
-P = ParamSpec("P")
-Q = ParamSpec("Q")
-R = TypeVar("R")
-D = TypeVar("D")
-S = TypeVar("S")
-R_co = TypeVar("R_co", covariant=True)
-D_co = TypeVar("D_co", covariant=True)
 
-
-class CachedFunction(Protocol[P, R_co, D_co]):
+class CachedFunction[**P, R_co, D_co](Protocol):
     """A function that ``kv.cached`` has decorated. The type parameters are its parameters, its
     result, and the result of ``invalidate``.
 
@@ -112,7 +104,7 @@ class CachedFunction(Protocol[P, R_co, D_co]):
     def __get__(self, instance: None, owner: type, /) -> Self: ...
 
     @overload
-    def __get__(
+    def __get__[S, **Q, R, D](
         self: CachedFunction[Concatenate[S, Q], R, D], instance: S, owner: type | None = None, /
     ) -> CachedFunction[Q, R, D]: ...
 
@@ -150,12 +142,12 @@ class CacheDecorator:
         self._wait_seconds_max = _wait_seconds(max_wait)
 
     @overload
-    def __call__(  # type: ignore[overload-overlap]
+    def __call__[**P, R](  # type: ignore[overload-overlap]
         self, function: Callable[P, Coroutine[Any, Any, R]], /
     ) -> CachedFunction[P, Coroutine[Any, Any, R], Coroutine[Any, Any, None]]: ...
 
     @overload
-    def __call__(self, function: Callable[P, R], /) -> CachedFunction[P, R, None]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> CachedFunction[P, R, None]: ...
 
     def __call__(self, function: Any, /) -> Any:
         """Return the cached version of a function. Raises ``UsageError`` if it cannot be cached."""

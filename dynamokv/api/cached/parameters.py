@@ -8,25 +8,26 @@ decorator the signature is only a guess, and each spelling may have a different 
 from __future__ import annotations
 
 import inspect
-import sys
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Iterator
 from inspect import Parameter
 from itertools import combinations
 from types import FunctionType
-from typing import Any, Final
+from typing import Any
 
 from dynamokv.api.cached.definitions import defaults_of, unmemoized
 from dynamokv.api.cached.forms import NoStableForm, canonical
 from dynamokv.util.interrupts import raise_interrupt
 
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
 
-    UNEVALUATED: Final[dict[str, Any]] = {"annotation_format": Format.STRING}
-    """Keeps ``inspect.signature`` from evaluating annotations. They may use names that are not
-    defined yet, or that are imported only for type checkers."""
-else:
-    UNEVALUATED: Final[dict[str, Any]] = {}
+def signature_of(
+    function: Callable[..., object], *, follow_wrapped: bool = True
+) -> inspect.Signature:
+    """A function's signature, with its annotations as text. Evaluating them could fail, because
+    they may use names that are not defined yet, or that are imported only for type checkers."""
+    return inspect.signature(
+        function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING
+    )
 
 
 class Parameters:
@@ -107,7 +108,7 @@ def _is_default(parameter: Parameter, value: object) -> bool:
 def _shown_signature(function: Callable[..., object]) -> inspect.Signature:
     """The signature under all decorators. If a decorator has its own default for an optional
     parameter, that default replaces the function's."""
-    signature = inspect.signature(function, **UNEVALUATED)
+    signature = signature_of(function)
     parameters = dict(signature.parameters)
     optional = {name for name, it in parameters.items() if it.default is not it.empty}
     while inspect.isfunction(function) and hasattr(function, "__wrapped__"):
@@ -126,7 +127,7 @@ def _own_signature(function: Callable[..., object]) -> inspect.Signature | None:
     if is_proxy or (hasattr(function, "__signature__") and not isinstance(function, type)):
         return None
     try:
-        return inspect.signature(function, follow_wrapped=False, **UNEVALUATED)
+        return signature_of(function, follow_wrapped=False)
     except ValueError as error:  # a decorator that is written in C
         # Raises only if the error is an interrupt, or wraps one.
         raise_interrupt(error)

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, Self, overload
+from typing import Any, Self, overload
 
 from dynamokv.api.channels.inbox import Inbox
-from dynamokv.api.generics import V
 from dynamokv.api.plumbing.calls import Call, Key, nothing
 from dynamokv.api.plumbing.drivers import run, run_async, seconds_to_wait
 from dynamokv.api.plumbing.handles import BaseStore
@@ -20,7 +19,7 @@ from dynamokv.wire.messages.channels import decode_message
 
 
 @dataclass(frozen=True, slots=True)
-class Message(Generic[V]):
+class Message[V = Any]:
     """A published value, as a subscriber receives it.
 
     Attributes:
@@ -37,7 +36,7 @@ class Message(Generic[V]):
     missed: bool = False
 
 
-class BaseSubscription(BaseReceiver, Generic[V]):
+class BaseSubscription[V = Any](BaseReceiver):
     """What both kinds of subscription share.
 
     Its ``Inbox`` receives and queues the messages in the background, on the store's *scheduler*.
@@ -116,7 +115,7 @@ class BaseSubscription(BaseReceiver, Generic[V]):
             raise
 
 
-class Subscription(BaseSubscription[V], BlockingReceiver[Message[V]]):
+class Subscription[V = Any](BaseSubscription[V], BlockingReceiver[Message[V]]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)``. Iterate over it, or
     call ``get``. After an error, the subscription continues with the next call."""
 
@@ -157,7 +156,7 @@ class Subscription(BaseSubscription[V], BlockingReceiver[Message[V]]):
         return run(self._store._session, self._next(inbox, left))
 
 
-class AsyncSubscription(BaseSubscription[V], AsyncReceiver[Message[V]]):
+class AsyncSubscription[V = Any](BaseSubscription[V], AsyncReceiver[Message[V]]):
     """The messages of some channels, as returned by ``kv.subscribe(channel)`` in the asyncio API.
     It begins once ``async with`` has been entered, or ``add`` has returned. Otherwise it is like
     ``Subscription``. A call that is cancelled loses no message."""

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from functools import cached_property
-from typing import Any, Generic
+from typing import Any
 
 from dynamokv.api.atomic import calls
-from dynamokv.api.generics import V
 from dynamokv.api.indexes.index_queries import keys_of
 from dynamokv.api.plumbing.calls import Key, Scope
 
 
-class Change(Generic[V]):
+class Change[V = Any]:
     """One committed change of a key, from a feed.
 
     Attributes:

@@ -20,7 +20,7 @@ import threading
 from collections.abc import Iterable
 from functools import partial
 from math import inf
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from dynamokv import errors
 from dynamokv.api.atomic.pacing import (
@@ -32,7 +32,6 @@ from dynamokv.api.atomic.pacing import (
 from dynamokv.api.feeds.changes import Change
 from dynamokv.api.feeds.consumers import FeedConsumer
 from dynamokv.api.feeds.wakeups import Wakeups
-from dynamokv.api.generics import V
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.drivers import seconds_to_wait
 from dynamokv.api.plumbing.handles import BaseStore
@@ -41,8 +40,6 @@ from dynamokv.util.backoff import Backoff
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import ignoring
 from dynamokv.util.logs import get_logger
-
-T = TypeVar("T")
 
 POLL_SECONDS: Final = 10.0
 """Time between two full polls. It bounds the delay if a writer dies before it wakes anyone."""
@@ -53,7 +50,7 @@ DEAF_POLL_SECONDS: Final = 0.25
 _log = get_logger("dynamokv.feeds")
 
 
-class BaseFollower(BaseReceiver, Generic[V]):
+class BaseFollower[V = Any](BaseReceiver):
     """What both kinds of follower share. ``_intake`` is the ``Wakeups`` object that listens to the
     feed's channel. The base class closes it together with the follower."""
 
@@ -90,7 +87,7 @@ class BaseFollower(BaseReceiver, Generic[V]):
     def _describe(self) -> str:
         return f"{self._consumer.name!r} of {self._store!r}{', closed' * self._closed}"
 
-    def _alone(self, call: Call[T]) -> Call[T]:
+    def _alone[T](self, call: Call[T]) -> Call[T]:
         """Run a call, or raise if another call of this follower is under way. The second call might
         otherwise acknowledge the batch of the first."""
         self._check_open()
@@ -164,7 +161,7 @@ class BaseFollower(BaseReceiver, Generic[V]):
                 yield from self._wait(wakeups.scheduler, partial(wakeups.wait, seconds))
 
 
-class Follower(BaseFollower[V], BlockingReceiver[list[Change[V]]]):
+class Follower[V = Any](BaseFollower[V], BlockingReceiver[list[Change[V]]]):
     """Reads a feed, as returned by ``bucket.changes(name)``. Iterate over it for batches of
     changes, or call ``get``. Asking for a batch acknowledges the one before."""
 
@@ -213,7 +210,7 @@ class Follower(BaseFollower[V], BlockingReceiver[list[Change[V]]]):
         return self
 
 
-class AsyncFollower(BaseFollower[V], AsyncReceiver[list[Change[V]]]):
+class AsyncFollower[V = Any](BaseFollower[V], AsyncReceiver[list[Change[V]]]):
     """Reads a feed, as returned by ``bucket.changes(name)`` in the asyncio API. It is like
     ``Follower``, with ``async with`` and ``async for``. A cancelled call loses no change."""
 

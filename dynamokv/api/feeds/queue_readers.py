@@ -36,7 +36,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import cbor2
 
@@ -78,7 +78,7 @@ QUIET_TOMBSTONES: Final = 8
 of acknowledged records, the floor is raised past them all, so that listings skip them. About 20
 tombstones in each queue would double the cost of a poll."""
 
-_Records: TypeAlias = dict[RecordName, list[Change[Any]]]
+type _Records = dict[RecordName, list[Change[Any]]]
 
 
 class QueueReader:

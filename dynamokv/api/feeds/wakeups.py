@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from operator import index
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.api.channels.subscribed import Channels
 from dynamokv.api.feeds.queues import RecordName
@@ -22,7 +22,7 @@ from dynamokv.api.serializers.values import CBOR, decode_value
 from dynamokv.errors import DynamoKVError
 from dynamokv.wire.messages.channels import decode_message, is_message
 
-News: TypeAlias = tuple[int, RecordName] | None
+type News = tuple[int, RecordName] | None
 """The number of a queue, and the name of a new record in it. None says that anything may have
 changed."""
 

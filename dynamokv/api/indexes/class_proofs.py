@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv import errors, limits
 from dynamokv.api.atomic import batches, calls
@@ -54,12 +54,12 @@ from dynamokv.records.keys import split_name
 STEP_ITEMS: Final = 1024
 """A pass saves its cursor after this many items."""
 
-Pace: TypeAlias = Callable[[int], Call[None]]
+type Pace = Callable[[int], Call[None]]
 """Is called between the steps of a proof, with the number of items that are done. It may raise to
 end the proof."""
 
 
-CheckItems: TypeAlias = Callable[[dict[bytes, bytes]], Call[list[bytes]]]
+type CheckItems = Callable[[dict[bytes, bytes]], Call[list[bytes]]]
 """Is called with the contents of some items. Raises if the class reads other keys from an item than
 are stored. Returns the items that the class cannot read."""
 

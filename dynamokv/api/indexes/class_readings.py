@@ -23,7 +23,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from functools import cached_property
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from xxhash import xxh3_64_hexdigest
 
@@ -46,10 +46,10 @@ _UNSORTED: Final = ("timedelta", "fraction", "function-plain")
 """The pydantic schemas whose values are stored as text, where the text sorts differently from the
 values. "function-plain" is the schema of IP addresses."""
 
-ByPath: TypeAlias = dict[str, list[str]]
+type ByPath = dict[str, list[str]]
 """Names of types or kinds, for each path of an index."""
 
-Members: TypeAlias = dict[str, list[list[list[str]]]]
+type Members = dict[str, list[list[list[str]]]]
 """For each path of an index, and each member of the class: the names of its fields, and the names
 of its optional fields (``names`` and ``optional`` of ``FieldReading``)."""
 
@@ -99,7 +99,7 @@ class ClassReading:
         """For each path, the kinds that the ring has ``recorded``, or this class's kinds if none
         are recorded. A path that only a serializer stores stays empty, until a later class declares
         its type."""
-        declared = self.kinds | {path: [] for path in self.undeclared}
+        declared: ByPath = self.kinds | {path: [] for path in self.undeclared}
         return {path: recorded.get(path) or own for path, own in declared.items()}
 
     @property

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import errors
 from dynamokv.api.atomic import calls
@@ -34,7 +34,7 @@ from dynamokv.api.indexes.query_hints import in_other_types
 from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.typed.field_readings import ANY, type_of
 
-Types: TypeAlias = dict[str, set[str]]
+type Types = dict[str, set[str]]
 """The stored types of one value, for each path of an index."""
 
 _NEW_FIELD: Final = (

@@ -32,7 +32,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate, compress, islice
-from typing import Final, TypeVar
+from typing import Final
 
 from dynamokv import errors, limits
 from dynamokv.api.atomic import bucket_catalog as catalogs
@@ -56,8 +56,6 @@ from dynamokv.records.keys import ROW_PREFIX_BYTES, partition_of
 from dynamokv.util.backoff import Backoff
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action
-
-T = TypeVar("T")
 
 ADDING_BYTES_MAX: Final = 256 * limits.KiB
 """The most bytes of entry names in a checkpoint. If the builder dies, the next builder examines
@@ -121,7 +119,7 @@ class IndexBuild(IndexCheck):
                 yield from self._shared.delete()
         return self._tally.report()
 
-    def _persist(self, start: Callable[[], Call[T]]) -> Call[T]:
+    def _persist[T](self, start: Callable[[], Call[T]]) -> Call[T]:
         """Repeat a call through faults of the ring, until the timeout of the build."""
         return self._persistence(start)
 

@@ -12,9 +12,8 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Generic
+from typing import Any, Final
 
-from dynamokv.api.generics import V
 from dynamokv.errors import UsageError, repr_of
 
 ELEMENTS_MAX: Final = 100
@@ -22,7 +21,7 @@ ELEMENTS_MAX: Final = 100
 in the index, and one transaction has to lock all these keys."""
 
 
-class Index(Generic[V]):
+class Index[V = Any]:
     """A secondary index, which exists once ``create_index`` has stored it. It takes one of
     ``field``, ``each`` and ``key``.
 

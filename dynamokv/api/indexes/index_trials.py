@@ -27,7 +27,7 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from dynamokv import errors
 from dynamokv.api.atomic.bucket_catalog import StoredIndex
@@ -45,8 +45,6 @@ from dynamokv.api.transactions.queueing import TransactionTurn
 from dynamokv.api.transactions.workspace import KeyCopy
 from dynamokv.util.classes import NamedTuple
 
-T = TypeVar("T")
-
 TRIAL_SECONDS: Final = 10.0
 """How long the result of a trial is reused if it is not final, for example because the bucket was
 empty. Repeating a trial is costly, because it may list all partitions."""
@@ -61,7 +59,7 @@ unfinished."""
 RESULTS_MAX: Final = 1024
 """If a handle remembers more results of trials than this, it forgets them all."""
 
-Start: TypeAlias = Callable[[Access], Call[Any]]
+type Start = Callable[[Access], Call[Any]]
 
 
 class Untried(errors.UsageError):
@@ -256,7 +254,7 @@ class IndexTrials:
             scope = self._scope
             yield from turn.wait(scope, scope.clock.monotonic() + scope.budget_ms / 1000)
 
-    def _paced(self, start: Callable[[Access], Call[T]]) -> Call[T]:
+    def _paced[T](self, start: Callable[[Access], Call[T]]) -> Call[T]:
         """Run a trial, and wait whenever a rate limit refuses one of its requests. A trial that
         began again at each refusal might never end."""
         now = self._scope.clock.monotonic
@@ -275,7 +273,7 @@ def _nothing_else(_: Access) -> Call[None]:
     yield from ()
 
 
-def _for_a_write(call: Call[T]) -> Call[T]:
+def _for_a_write[T](call: Call[T]) -> Call[T]:
     """Run a trial on behalf of a write. An error of the trial's requests becomes one that says that
     the write has written nothing."""
     try:

@@ -40,7 +40,7 @@ from collections.abc import Callable
 from contextlib import closing
 from itertools import takewhile
 from threading import get_ident
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv import errors, limits
 from dynamokv.api.indexes.index_upkeep import IndexUpkeep
@@ -55,8 +55,6 @@ from dynamokv.api.transactions.queueing import TransactionTurn
 from dynamokv.api.transactions.workspace import Unread, Workspace
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action, AtomicDone, AtomicRequest
-
-T = TypeVar("T")
 
 ATTEMPTS: Final = 3
 """How many shared commits a write may try, before it commits alone."""
@@ -463,7 +461,7 @@ class _Commit(Commit):
         return (yield from super()._prepare(*arguments)) and self._may_commit()
 
 
-def _leaving_at_pause(turn: TransactionTurn, call: Call[T]) -> Call[T]:
+def _leaving_at_pause[T](turn: TransactionTurn, call: Call[T]) -> Call[T]:
     """Run this call, and give up the ``turn`` in the queue as soon as the call pauses. A call
     pauses after a conflict with another writer, for example."""
     with closing(call):

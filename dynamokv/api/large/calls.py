@@ -50,7 +50,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from math import inf
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from xxhash import xxh3_64_hexdigest
@@ -83,9 +83,7 @@ from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import VALUE, Action
 
-T = TypeVar("T")
-
-_NamedParts: TypeAlias = Sequence[tuple[str, memoryview]]
+type _NamedParts = Sequence[tuple[str, memoryview]]
 
 log = get_logger("dynamokv.large")
 
@@ -143,7 +141,7 @@ class LargeEntries:
             found = found._replace(applied=bool(found.content))
         return found
 
-    def write(
+    def write[T](
         self,
         key: Key,
         data: bytes,
@@ -410,7 +408,7 @@ def _lifetime(head: Head, ttl: float | None) -> float | None:
     return None if head.is_lasting else UNREAD_SECONDS
 
 
-def _groups(parts: Sequence[T]) -> list[Sequence[T]]:
+def _groups[T](parts: Sequence[T]) -> list[Sequence[T]]:
     """Split parts into groups of as many as a process sends at once. Further requests would only
     wait, and time out."""
     return [parts[at : at + _PARTS_AT_ONCE] for at in range(0, len(parts), _PARTS_AT_ONCE)]

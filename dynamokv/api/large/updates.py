@@ -9,7 +9,7 @@ the version that was read. So a large entry changes as atomically as a small one
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.api.atomic import calls
@@ -21,8 +21,6 @@ from dynamokv.api.serializers.values import encode_value
 from dynamokv.errors import ValueTooLarge
 from dynamokv.wire.messages.atomic import VALUE, Action, AtomicDone
 
-T = TypeVar("T")
-
 NO_VALUE: Final = object()
 """Stands for the value of a missing key. As a new value, it deletes the key."""
 
@@ -30,7 +28,7 @@ UNCHANGED: Final = object()
 """Returned as the new value by the function that ``change_entry`` calls, to write nothing."""
 
 
-def change_entry(
+def change_entry[T](
     bucket: LargeBucket,
     key: Key,
     change: Callable[[Any], tuple[Any, T]],

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterable, Iterator
 from types import AsyncGeneratorType, GeneratorType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from dynamokv.api.listings.paged import Paged
@@ -23,37 +23,36 @@ if TYPE_CHECKING:
     from dynamokv.api.plumbing.handles import BaseStore
     from dynamokv.api.plumbing.sessions.access import Access
 
-T = TypeVar("T")
-P = TypeVar("P", bound="Paged")
 
-
-def paged(store: BaseStore, found: P, page: Callable[[P, Access], Call[list[T]]]) -> Iterator[T]:
+def paged[P: "Paged", T](
+    store: BaseStore, found: P, page: Callable[[P, Access], Call[list[T]]]
+) -> Iterator[T]:
     """An iterator over a listing of a blocking store. ``found`` keeps the position of the listing,
     and ``page`` makes the call that fetches its next page."""
 
-    def pages() -> Generator[Iterable[T], None, None]:
+    def pages() -> Generator[Iterable[T]]:
         while not found.over:
             yield found.unexpired(store._run(page(found, store._session)))
 
     return PagedIterator(pages())
 
 
-def paged_async(
+def paged_async[P: "Paged", T](
     store: BaseStore, found: P, page: Callable[[P, Access], Call[list[T]]]
 ) -> AsyncIterator[T]:
     """``paged`` for a store of the asyncio API."""
 
-    async def pages() -> AsyncGenerator[Iterable[T], None]:
+    async def pages() -> AsyncGenerator[Iterable[T]]:
         while not found.over:
             yield found.unexpired(await store._run(page(found, store._session)))
 
     return AsyncPagedIterator(pages())
 
 
-class PagedIterator(Generator[T, None, None]):
+class PagedIterator[T](Generator[T]):
     """The results in ``pages``, one by one. A page without results has to be an empty list."""
 
-    def __init__(self, pages: Generator[Iterable[T], None, None]) -> None:
+    def __init__(self, pages: Generator[Iterable[T]]) -> None:
         self.pages = pages
         self._left: Iterator[T] = iter(())  # of the present page
         self._has_results = False
@@ -97,10 +96,10 @@ class PagedIterator(Generator[T, None, None]):
         return False
 
 
-class AsyncPagedIterator(AsyncGenerator[T, None]):
+class AsyncPagedIterator[T](AsyncGenerator[T]):
     """The results in ``pages``, one by one. A page without results is an empty list."""
 
-    def __init__(self, pages: AsyncGenerator[Iterable[T], None]) -> None:
+    def __init__(self, pages: AsyncGenerator[Iterable[T]]) -> None:
         self.pages = pages
         self._left: Iterator[T] = iter(())
 

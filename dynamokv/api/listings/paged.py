@@ -17,14 +17,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from dynamokv.api.batches.batches import ValueOf
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Key, Scope
 from dynamokv.records import record as records
-
-T = TypeVar("T")
 
 
 class Paged:
@@ -36,7 +34,7 @@ class Paged:
 
     over = False
 
-    def unexpired(self, page: list[T]) -> Iterable[T]:
+    def unexpired[T](self, page: list[T]) -> Iterable[T]:
         """The results of the last page that the caller may get: here, all of them."""
         return page
 
@@ -56,7 +54,7 @@ class ExpiringPages(Paged, ABC):
         self._scope = scope
         self._went_back = False
 
-    def unexpired(self, page: list[T]) -> Iterable[T]:
+    def unexpired[T](self, page: list[T]) -> Iterable[T]:
         """The results of the last page, up to the first that has expired when it is reached."""
         if not page:
             return page
@@ -77,7 +75,7 @@ class ExpiringPages(Paged, ABC):
 
         return noting
 
-    def _checked(self, page: list[T], trusts_first: bool) -> Iterator[T]:
+    def _checked[T](self, page: list[T], trusts_first: bool) -> Iterator[T]:
         wall_ms = self._scope.clock.wall_ms
         for at, result in enumerate(page):
             key = self._key_of(result)

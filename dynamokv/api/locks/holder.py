@@ -22,7 +22,6 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextvars import copy_context
 from functools import partial
-from typing import TypeVar
 from weakref import WeakSet
 
 from dynamokv.api.atomic import calls as atomic_calls
@@ -36,8 +35,6 @@ from dynamokv.errors import DynamoKVError, LockLost, Overloaded, UsageError, rep
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import ignoring
 from dynamokv.wire.messages.atomic import Action
-
-L = TypeVar("L", bound=Lease)
 
 
 class Holder(Handle, abc.ABC):
@@ -110,7 +107,7 @@ class Holder(Handle, abc.ABC):
         """A function by which the scheduler can later run ``on_lost`` for the present caller."""
         return partial(scheduler.call_application, blocks=self._blocks)
 
-    def _new(self, kind: type[L]) -> L:
+    def _new[L: Lease](self, kind: type[L]) -> L:
         scheduler = self._session.scheduler()
         call_application = self._way_to_application(scheduler)
         context = copy_context()

@@ -37,7 +37,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterator
 from copy import copy
-from typing import Final, TypeVar
+from typing import Final
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.locks.waiters import Waiters
@@ -60,8 +60,6 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Action
-
-T = TypeVar("T")
 
 RENEW_AFTER: Final = 0.05
 """The time between two renewals, as a share of ``ttl``. It is small so that a lease survives an
@@ -496,7 +494,7 @@ class Lease:
         if version:
             yield from self._persist(delete, leaves)
 
-    def _persist(self, call: Callable[[], Call[T]], leaves: bool = False) -> Call[T | None]:
+    def _persist[T](self, call: Callable[[], Call[T]], leaves: bool = False) -> Call[T | None]:
         """Repeat a call until it succeeds. Give up after ``ttl``, because by then the lease has
         expired by itself. With ``leaves``, the callers of ``release`` do not wait beyond the first
         failure."""
@@ -588,7 +586,7 @@ class Candidacy(Lease):
         self._task.wake()
 
 
-def _with_token(call: Call[T], token: bytes, *, again: bool) -> Call[T]:
+def _with_token[T](call: Call[T], token: bytes, *, again: bool) -> Call[T]:
     """Run a call, and put this idempotency token into its requests. With ``again``, the ring
     remembers the token even if it refuses the write."""
     try:

@@ -187,7 +187,7 @@ class LocalCopies:
         patience = min(seconds / 2, QUORUM_SECONDS)
         try:
             return (yield from self.read(scope, key, max_stale, patience))
-        except (Unavailable, ReadFailed, Overloaded):
+        except Unavailable, ReadFailed, Overloaded:
             self.misses -= 1  # both reads are one miss
         return (yield from self._read_without_copy(scope, key, seconds - patience))
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from contextlib import closing
 from datetime import timedelta
 from sys import float_info
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.plumbing import calls
 from dynamokv.api.plumbing.calls import Call, Copies, Key, Level, Scope
@@ -27,7 +27,6 @@ from dynamokv.wire import messages as m
 if TYPE_CHECKING:
     from dynamokv.api.max_stale.cache import LocalCopies
 
-T = TypeVar("T")
 
 MAX_STALE_SECONDS_MIN: Final = 0.05
 """The lowest ``max_stale``. The members confirm the watch of a copy three times within
@@ -79,7 +78,7 @@ def get(
     return calls.value_of(scope, record, default, calls.NO_SEAL, key)
 
 
-def noting_reads(session: Access, scope: Scope, call: Call[T]) -> Call[T]:
+def noting_reads[T](session: Access, scope: Scope, call: Call[T]) -> Call[T]:
     """Run a call, and report each record that it reads to the local copies."""
     copies = copies_of(session, scope)
     reply = None

@@ -17,7 +17,7 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from numbers import Integral
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.errors import InvalidKey, repr_of
 from dynamokv.util.interrupts import raise_interrupt
@@ -25,8 +25,8 @@ from dynamokv.util.interrupts import raise_interrupt
 if TYPE_CHECKING:
     from uuid import UUID
 
-    _Single: TypeAlias = str | bytes | int | float | Decimal | date | timedelta | UUID | Enum
-    SortKeyPart: TypeAlias = _Single | tuple["SortKeyPart", ...]
+    type _Single = str | bytes | int | float | Decimal | date | timedelta | UUID | Enum
+    type SortKeyPart = _Single | tuple[SortKeyPart, ...]
 else:
     SortKeyPart = object
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import repeat
-from typing import Any, TypeAlias
+from typing import Any
 
 from dynamokv import errors, limits
 from dynamokv.api.plumbing.calls import Call, Scope
@@ -31,9 +31,9 @@ from dynamokv.wire.messages.atomic import (
     Action,
 )
 
-Answer: TypeAlias = m.AtomicDone | errors.DynamoKVError
+type Answer = m.AtomicDone | errors.DynamoKVError
 
-Options: TypeAlias = tuple[bytes, int, int]
+type Options = tuple[bytes, int, int]
 """The content, the expected version and the ``ttl_ms`` of a call."""
 
 PLAIN: Options = b"", ANY_VERSION, 0

@@ -105,7 +105,7 @@ def ask(
         if action in CHANGES and scope.intercept is None and failed is None:
             if pending is None:
                 latest, pending = scope.pending.latest, PendingWrite()
-                pending.earlier = latest[name] if name in latest else None  # noqa: SIM401
+                pending.earlier = latest[name] if name in latest else None
                 latest[name] = pending
             earlier = pending.ahead if resumed else pending.earlier
             has_catalog = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs

@@ -18,11 +18,10 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Mapping
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final, Literal, NoReturn, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Literal, NoReturn, Protocol
 from weakref import ref
 
 from dynamokv import errors, limits
-from dynamokv.api.generics import V
 from dynamokv.api.plumbing.key_errors import name_key
 from dynamokv.api.plumbing.known_catalogs import Catalogs
 from dynamokv.api.plumbing.pending_writes import PendingWrites
@@ -62,19 +61,20 @@ from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
 
-Key: TypeAlias = str | bytes
-Items: TypeAlias = Mapping[str, V] | Mapping[bytes, V] | Mapping[Key, V] | Iterable[tuple[Key, V]]
+type Key = str | bytes
+type Items[V = Any] = (
+    Mapping[str, V] | Mapping[bytes, V] | Mapping[Key, V] | Iterable[tuple[Key, V]]
+)
 """A mapping type is invariant in its keys, so each kind of mapping is listed."""
 
-Contexts: TypeAlias = (
+type Contexts = (
     Mapping[str, bytes | None] | Mapping[bytes, bytes | None] | Mapping[Key, bytes | None]
 )
-PutContexts: TypeAlias = Contexts | Literal[b"replace nothing"]
+type PutContexts = Contexts | Literal[b"replace nothing"]
 """The literal is ``REPLACE_NOTHING``, for all keys of a batch."""
 
-T = TypeVar("T")
 
-Call: TypeAlias = Generator[Any, Any, T]
+type Call[T] = Generator[Any, Any, T]
 
 NO_SEAL = bytes(SEAL_BYTES)
 SYSTEM_CLOCK = SystemClock()

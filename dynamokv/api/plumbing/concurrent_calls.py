@@ -9,12 +9,10 @@ that advances them all by one step, and yields their requests as one list.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv import errors, limits
 from dynamokv.api.plumbing.calls import Call
-
-T = TypeVar("T")
 
 NEXT_ROUND_SECONDS: Final = 1e-6
 """A pause so short that it only lets the event loop run once."""
@@ -25,7 +23,7 @@ IN_GROUPS: Final = 0
 ``TRANSACTIONS_AT_ONCE``. For a call that runs alone, it is a pause of no time."""
 
 
-def together(calls: Sequence[Call[T]]) -> Call[list[T]]:
+def together[T](calls: Sequence[Call[T]]) -> Call[list[T]]:
     """Run calls concurrently: the next request of each, then the next, until all have ended.
     Returns their results in order, or raises the first error.
 

@@ -22,7 +22,7 @@ import sys
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.sessions.access import Access
@@ -35,8 +35,6 @@ from dynamokv.util.durations import Duration, in_seconds
 from dynamokv.util.interrupts import ignoring
 from dynamokv.util.threads import check_may_wait
 
-T = TypeVar("T")
-
 call_guard: Final[ContextVar[Callable[[Access, Call[Any]], Call[Any]] | None]] = ContextVar(
     "dynamokv_call_guard", default=None
 )
@@ -46,7 +44,7 @@ call_guard: Final[ContextVar[Callable[[Access, Call[Any]], Call[Any]] | None]] =
 forks.in_child(lambda: call_guard.set(None))
 
 
-def run(session: Access, call: Call[T]) -> T:
+def run[T](session: Access, call: Call[T]) -> T:
     """The result of a call, on this thread. The session is opened first, with its own timeout."""
     session.running()
     if guard := call_guard.get():
@@ -76,7 +74,7 @@ def pause(seconds: float) -> Call[None]:
     yield seconds
 
 
-async def run_async(session: Access, call: Call[T], *, has_turn: bool = False) -> T:
+async def run_async[T](session: Access, call: Call[T], *, has_turn: bool = False) -> T:
     """The result of a call, in this task. The session is opened first, with its own timeout.
 
     Tasks wait for the opening in the session's ``turnstile``, a queue that keeps their order. A

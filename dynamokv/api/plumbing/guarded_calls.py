@@ -10,16 +10,14 @@ by raising ``UsageError``. The guard sees neither the retry of a request, nor a 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from dynamokv import errors
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.wire.messages.atomic import NO_TOKEN, AtomicBatch, AtomicRequest, calls_of, date_of
 
-T = TypeVar("T")
 
-
-def guarded(call: Call[T], check: Callable[[AtomicRequest], None]) -> Call[T]:
+def guarded[T](call: Call[T], check: Callable[[AtomicRequest], None]) -> Call[T]:
     """Run a call, and pass each of its atomic writes to ``check``. If ``check`` raises, the error
     is thrown into the call, so that a write with indexes releases the keys that it holds."""
     has_id = False

@@ -13,12 +13,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import wraps
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol
 
 from dynamokv.util.classes import NamedTuple
 
-C = TypeVar("C", bound=type)
-Function: TypeAlias = Callable[..., Any]
+type Function = Callable[..., Any]
 
 
 class TracedCall(Protocol):
@@ -68,7 +67,7 @@ class TracedClass(NamedTuple):
         return f"{self.reads} {self.others} {self.listings} {self.generators}".split()
 
 
-Tracer: TypeAlias = Callable[[TracedClass, str, Function], Function]
+type Tracer = Callable[[TracedClass, str, Function], Function]
 """Takes a class, a method's name and the method, and returns its wrapper."""
 
 declared: Final[list[TracedClass]] = []
@@ -82,7 +81,7 @@ _replaced: Final[list[tuple[type, str, Function, Function | None]]] = []
 is None if the class has only inherited the method."""
 
 
-def traced(**fields: Any) -> Callable[[C], C]:
+def traced[C: type](**fields: Any) -> Callable[[C], C]:
     """A decorator that declares a class, with the other fields of ``TracedClass``."""
 
     def declare(cls: C) -> C:

@@ -20,12 +20,12 @@ import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from inspect import iscoroutinefunction
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv import errors, limits
 from dynamokv.api.atomic.pacing import each_of, paced, within_rate
 from dynamokv.api.listings.listing import Pages
-from dynamokv.api.plumbing.calls import Call, Scope, T
+from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import NEXT_ROUND_SECONDS
 from dynamokv.api.plumbing.key_errors import name_key
 from dynamokv.api.plumbing.sessions.access import Access
@@ -35,7 +35,7 @@ from dynamokv.api.siblings.resolvers import latest
 from dynamokv.records.key_kinds import KeyKind, kind_of
 from dynamokv.records.keys import atomic_name
 
-Progress: TypeAlias = Callable[[str], object] | None
+type Progress = Callable[[str], object] | None
 
 KEYS_AT_ONCE: Final = limits.TRANSACTIONS_AT_ONCE
 """How many keys are rewritten concurrently. It is the limit for transactions, because in a bucket
@@ -123,7 +123,7 @@ class Rewrite:
             self._failures += 1
             return False
 
-    def _persist(self, start: Callable[[], Call[T]]) -> Call[T]:
+    def _persist[T](self, start: Callable[[], Call[T]]) -> Call[T]:
         """Run a call, and wait where a rate limit refuses it."""
         return paced(self._scope, lambda: within_rate(start(), lambda seconds, _: [seconds]))
 

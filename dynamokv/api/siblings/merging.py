@@ -23,14 +23,14 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from math import nan
 from numbers import Real
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.util.interrupts import ignoring
 
-Path: TypeAlias = tuple[Any, ...]
+type Path = tuple[Any, ...]
 """The keys, positions and field names that lead to a part of a value."""
 
-Change: TypeAlias = tuple[Path, Any]
+type Change = tuple[Path, Any]
 
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 

@@ -11,15 +11,15 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from dynamokv.api.serializers.values import CBOR, TypedSerializer
 from dynamokv.errors import UsageError, repr_of
 from dynamokv.ports import Serializer
 from dynamokv.util.interrupts import ignoring, raise_interrupt
 
-Resolver: TypeAlias = Callable[[list[Any]], Any]
-ResolverName: TypeAlias = Literal["latest", "keep_all", "union", "merge"]
+type Resolver = Callable[[list[Any]], Any]
+ResolverName = Literal["latest", "keep_all", "union", "merge"]
 
 _CURE: Final = "pass an ordinary function that takes the list of values and returns one value"
 

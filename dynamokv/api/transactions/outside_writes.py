@@ -17,7 +17,6 @@ Rules:
 from __future__ import annotations
 
 from functools import partial
-from typing import TypeVar
 
 from dynamokv import errors
 from dynamokv.api.plumbing.calls import Call
@@ -26,8 +25,6 @@ from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.transactions.workspace import Workspace
 from dynamokv.wire.messages.atomic import AtomicRequest
-
-T = TypeVar("T")
 
 
 class OutsideWrites:
@@ -45,7 +42,7 @@ class OutsideWrites:
         # By key: the first attempt that has written it through another handle.
         self._first_made_by: dict[bytes, Workspace] = {}
 
-    def __call__(self, session: Access, call: Call[T]) -> Call[T]:
+    def __call__[T](self, session: Access, call: Call[T]) -> Call[T]:
         """The same call, with its writes checked."""
         return guarded(call, partial(self._check, session))
 

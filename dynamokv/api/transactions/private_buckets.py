@@ -21,7 +21,6 @@ from dynamokv import errors
 from dynamokv.api.atomic import calls
 from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket, AsyncOrderedAtomicBucket
 from dynamokv.api.atomic.blocking import AtomicBucket, OrderedAtomicBucket
-from dynamokv.api.generics import V
 from dynamokv.api.indexes.index_upkeep import REFUSALS, IndexUpkeep
 from dynamokv.api.plumbing import drivers
 from dynamokv.api.plumbing.atomic_batch import Answer, answer_of
@@ -218,7 +217,7 @@ class _Private:
         return kind(partial(run, view), self._scope, self._session, view)
 
 
-class _PrivateBucket(_Private, AtomicBucket[V]):
+class _PrivateBucket[V = Any](_Private, AtomicBucket[V]):
     @property
     def asyncio(self) -> AsyncAtomicBucket[V]:
         twin = self._twin(AWAITED, drivers.run_async, for_tasks(self._carrier))
@@ -228,7 +227,7 @@ class _PrivateBucket(_Private, AtomicBucket[V]):
         return cast("OrderedAtomicBucket[V]", self._ordered(_PrivateItems, partition_key))
 
 
-class _AsyncPrivateBucket(_Private, AsyncAtomicBucket[V]):
+class _AsyncPrivateBucket[V = Any](_Private, AsyncAtomicBucket[V]):
     @property
     def blocking(self) -> AtomicBucket[V]:
         twin = self._twin(BLOCKING, drivers.run, for_threads(self._carrier))
@@ -238,11 +237,11 @@ class _AsyncPrivateBucket(_Private, AsyncAtomicBucket[V]):
         return cast("AsyncOrderedAtomicBucket[V]", self._ordered(_AsyncPrivateItems, partition_key))
 
 
-class _PrivateItems(_PrivateBucket[V], OrderedAtomicBucket[V]):  # type: ignore[misc]
+class _PrivateItems[V = Any](_PrivateBucket[V], OrderedAtomicBucket[V]):  # type: ignore[misc]
     pass
 
 
-class _AsyncPrivateItems(_AsyncPrivateBucket[V], AsyncOrderedAtomicBucket[V]):  # type: ignore[misc]
+class _AsyncPrivateItems[V = Any](_AsyncPrivateBucket[V], AsyncOrderedAtomicBucket[V]):  # type: ignore[misc]
     pass
 
 

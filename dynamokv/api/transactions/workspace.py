@@ -18,7 +18,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from math import inf
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from dynamokv import errors, limits
 from dynamokv.api.plumbing.atomic_batch import PLAIN
@@ -41,7 +41,6 @@ from dynamokv.wire.messages.atomic import (
 if TYPE_CHECKING:
     from dynamokv.api.feeds.queues import Feed
 
-T = TypeVar("T")
 
 # Faster constructors, because these objects are made for each key of a transaction.
 _new_done = constructor(AtomicDone)
@@ -126,7 +125,7 @@ class Workspace:
         """
         return self.versions[name] - (self.writes[name].version - provisional)
 
-    def run(self, step: Callable[[], T]) -> Call[T]:
+    def run[T](self, step: Callable[[], T]) -> Call[T]:
         """Repeat a step until all keys that it asks for are read. The step must do all its reads
         before its first write. It is then atomic among the concurrent calls of the transaction."""
         name = b""
@@ -146,7 +145,7 @@ class Workspace:
                     [name] = miss.args
             found = yield from self._read(name)
 
-    def in_order(self, name: bytes, write: Call[T]) -> Call[T]:
+    def in_order[T](self, name: bytes, write: Call[T]) -> Call[T]:
         """Make a write after this attempt's earlier writes of the same key. An earlier write may
         still be waiting to read the key, and a put, which needs no read, would otherwise overtake
         it.

@@ -19,13 +19,13 @@ from collections.abc import Iterator, Mapping
 from copy import copy
 from datetime import datetime, time
 from functools import cached_property
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from pydantic import BaseModel, Secret, SecretBytes, SecretStr
 
 from dynamokv.util.interrupts import ignoring
 
-Path: TypeAlias = tuple[object, ...]
+type Path = tuple[object, ...]
 
 SECRETS: Final = (Secret, SecretStr, SecretBytes)
 

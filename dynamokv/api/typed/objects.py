@@ -26,7 +26,7 @@ from collections.abc import Hashable, Iterator, Mapping
 from copy import deepcopy
 from functools import reduce
 from operator import getitem
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from pydantic import RootModel, Secret
 
@@ -36,7 +36,7 @@ from dynamokv.api.typed.value_type import ValueType, value_type
 from dynamokv.errors import UsageError
 from dynamokv.util.interrupts import ignoring
 
-Route: TypeAlias = tuple[Any, ...]
+type Route = tuple[Any, ...]
 
 IN_LIST: Final = object()
 IN_SET: Final = object()

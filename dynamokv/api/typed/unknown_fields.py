@@ -28,7 +28,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterator
 from copy import deepcopy
 from numbers import Number
-from typing import Any, TypeAlias
+from typing import Any
 
 from dynamokv.api.siblings.merging import ValueMerger
 from dynamokv.api.typed import problems
@@ -37,7 +37,7 @@ from dynamokv.api.typed.value_type import ValueType
 from dynamokv.errors import InvalidValue
 from dynamokv.util.interrupts import ignoring
 
-Pairs: TypeAlias = dict[StoredObject, StoredObject]
+type Pairs = dict[StoredObject, StoredObject]
 """Maps each object of the new value to the object that was read and is paired with it."""
 
 _fingerprint = ValueMerger(greatest=False).fingerprint

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, overload
 
 from dynamokv.api.plumbing.calls import Call, Key, nothing
 from dynamokv.api.plumbing.drivers import run, run_async, seconds_to_wait
@@ -14,10 +14,8 @@ from dynamokv.api.watches.watcher import StateMark, WatchedState, Watcher
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 
-E = TypeVar("E")
 
-
-class BaseWatch(BaseReceiver, Generic[E]):
+class BaseWatch[E](BaseReceiver):
     """What both kinds of watch share: the key, and the last state that the caller has got.
 
     A ``Watcher`` of the class ``kind`` follows the key on the scheduler, which runs the background
@@ -68,7 +66,7 @@ class BaseWatch(BaseReceiver, Generic[E]):
         return entry
 
 
-class Watch(BaseWatch[E], BlockingReceiver[E]):
+class Watch[E](BaseWatch[E], BlockingReceiver[E]):
     """The states of a key, as returned by ``kv.watch(key)``. Iterate over it to get the present
     entry, and then an entry for each later state. States may be skipped if the key changes faster
     than they are taken. After an error, the watch continues with the next call."""
@@ -96,7 +94,7 @@ class Watch(BaseWatch[E], BlockingReceiver[E]):
         return run(self._store._session, self._next(seconds_to_wait(timeout)))
 
 
-class AsyncWatch(BaseWatch[E], AsyncReceiver[E]):
+class AsyncWatch[E](BaseWatch[E], AsyncReceiver[E]):
     """The states of a key, as returned by ``kv.watch(key)`` in the asyncio API. Use ``async for``
     to get the present entry, and then an entry for each later state. Otherwise it is like
     ``Watch``. A call that is cancelled loses no state."""

@@ -17,7 +17,7 @@ import os
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterable
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from dynamokv import AsyncClient, AsyncNode, ClientConfig, DynamoKVError, NodeConfig
 from dynamokv.bench.child import Child, Processes
@@ -26,8 +26,7 @@ from dynamokv.bench.ycsb import RingBinding, YcsbLoad, initial_records, load_pos
 from dynamokv.cli.bench import report
 from dynamokv.cli.text import REDRAW_SECONDS, ProgressBar
 
-RingConfig: TypeAlias = ClientConfig | NodeConfig
-T = TypeVar("T")
+type RingConfig = ClientConfig | NodeConfig
 
 SHARES: Final = (0.75, 0.5, 0.25)
 """After a run at an unlimited rate, further runs use these fractions of the rate that it
@@ -208,7 +207,7 @@ def may_miss_writes(level: str | int, copies: int) -> bool:
     return level in ("any", "sloppy_quorum") or 2 * owners <= copies
 
 
-async def _all(jobs: Iterable[Awaitable[T]]) -> list[T]:
+async def _all[T](jobs: Iterable[Awaitable[T]]) -> list[T]:
     """Like ``gather``, but raises only once all jobs have ended, so that their pipes can close."""
     tasks = [asyncio.ensure_future(job) for job in jobs]
     await asyncio.gather(*tasks, return_exceptions=True)

@@ -212,4 +212,4 @@ def exit_on_sigterm() -> Iterator[None]:
 
 def cpu_count() -> int:
     """CPUs that this process may use."""
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return os.process_cpu_count() or 1

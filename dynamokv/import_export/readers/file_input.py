@@ -25,7 +25,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from tempfile import SpooledTemporaryFile
-from typing import IO, Any, BinaryIO, Final, TypeAlias
+from typing import IO, Any, BinaryIO, Final
 
 from dynamokv import limits
 from dynamokv.errors import BackupError, UsageError
@@ -50,7 +50,7 @@ again each time, so the buffer should reach its maximum size in few steps."""
 FAULTS: Final = (ValueError, TypeError, ArithmeticError, RecursionError)
 """What the libraries raise for entries that they cannot read, among them those nested too deep."""
 
-Entries: TypeAlias = Iterator[tuple[str, Any]]
+type Entries = Iterator[tuple[str, Any]]
 """What a reader yields: where an entry begins in its file, and the entry."""
 
 _HEAD_BYTES: Final = 64
@@ -221,7 +221,7 @@ def rewindable(file: Any) -> Iterator[tuple[Any, Callable[[], object]]]:
 def _is_seekable(file: io.IOBase) -> bool:
     try:
         return file.seekable()
-    except (ValueError, AttributeError):  # closed, or a wrapper of an object that can only read
+    except ValueError, AttributeError:  # closed, or a wrapper of an object that can only read
         return False
 
 

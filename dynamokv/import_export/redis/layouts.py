@@ -440,7 +440,7 @@ def _is_pickle(data: bytes, mark: bytes) -> bool:
 def _json(data: bytes) -> Any:
     try:
         return json.loads(data.decode())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return _NOT_JSON
 
 

@@ -25,7 +25,7 @@ from __future__ import annotations
 
 import abc
 from collections.abc import Collection, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.limits import TEXT_BYTES_MAX
 from dynamokv.ports import Range, Staged
@@ -372,7 +372,7 @@ class WriteCleanShutdown(NamedTuple):
     written next."""
 
 
-Completion: TypeAlias = (
+type Completion = (
     Written
     | WriteFailed
     | Changed
@@ -400,7 +400,7 @@ Completion: TypeAlias = (
 )
 """The events that the core attaches to an effect, and gets back when that effect has ended."""
 
-Event: TypeAlias = (
+type Event = (
     Request
     | StandIn
     | Manage
@@ -426,7 +426,7 @@ class Send(NamedTuple):
     message: Message
 
 
-After: TypeAlias = Send | Completion
+type After = Send | Completion
 """What may follow a write: a message to send, or an event to pass back to the core."""
 
 
@@ -620,7 +620,7 @@ class Defer(NamedTuple):
     wait: WaitCondition
 
 
-Effect: TypeAlias = (
+type Effect = (
     Send
     | Write
     | Reply

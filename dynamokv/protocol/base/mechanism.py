@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from math import inf
-from typing import Any, TypeAlias
+from typing import Any
 
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.types import NodeId
 
-MessageHandler: TypeAlias = Callable[[bytes, Any], list[Effect]]
+type MessageHandler = Callable[[bytes, Any], list[Effect]]
 
 
 class Mechanism:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from math import inf
 from operator import attrgetter
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from dynamokv.ports import Clock
 from dynamokv.protocol.base.deadlines import Deadlines
@@ -27,9 +27,6 @@ from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Message, Refresh
-
-Subject = TypeVar("Subject")
-"""What a call is about, such as a partition or a peer. A caller looks up its calls by subject."""
 
 ANY_LEADER: Final = NodeId(b"any leader")
 """Stands for the peer, if the caller sends its request to whichever member is the leader at the
@@ -51,9 +48,10 @@ RpcResult = Message | NoAnswer
 
 
 @dataclass(slots=True, eq=False)
-class Rpc(Generic[Subject]):
+class Rpc[Subject]:
     """One request to one peer. Each of its ``tries`` waits for ``seconds``. ``deadline`` ends the
-    present try, and ``timeouts`` counts the tries that have timed out."""
+    present try, and ``timeouts`` counts the tries that have timed out. The ``subject`` is what
+    the call is about, such as a partition or a peer. A caller looks up its calls by subject."""
 
     caller: RpcCaller[Subject]
     subject: Subject
@@ -66,7 +64,7 @@ class Rpc(Generic[Subject]):
     timeouts: int = 0
 
 
-class RpcCaller(Generic[Subject]):
+class RpcCaller[Subject]:
     """The calls that one background job has in the ``RpcTable``. It has at most one open call for
     each subject.
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.records.keys import partition_of
@@ -25,7 +25,7 @@ OVERDUE_SECONDS: Final = 10.0
 """An acknowledgement is awaited for this long, as is the success of a comparison. An earlier repair
 would resend records that are merely delayed on a slow link."""
 
-Replica: TypeAlias = tuple[NodeId, int]
+type Replica = tuple[NodeId, int]
 """An owner and a partition."""
 
 

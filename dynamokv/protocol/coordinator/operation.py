@@ -15,17 +15,15 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from dynamokv.protocol.base.effects import Coordinated, Effect, Origin
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import NO_CAUSE, Message
 
-State = TypeVar("State", bound=ProcessState, contravariant=True)
 
-
-class PendingOperation(Coordinated, Generic[State]):
+class PendingOperation[State: ProcessState](Coordinated):
     """One pending request.
 
     Attributes:

@@ -26,7 +26,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Collection, Sequence
 from math import inf
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
@@ -56,10 +56,8 @@ within this time. A member ticks at least every ``UPKEEP_SECONDS``, so none is m
 _NEVER: Final = (inf, 0)
 """A timer that never fires, so that the heap of timers is never empty."""
 
-State = TypeVar("State", bound=ProcessState)
 
-
-class PendingRequests(Generic[State]):
+class PendingRequests[State: ProcessState]:
     """All pending requests of one node.
 
     Attributes:

@@ -20,7 +20,7 @@ from dynamokv.protocol.base.effects import Effect, answer
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.base.ring_map import NO_OWNERS, RingMap
 from dynamokv.protocol.coordinator.operation import PendingOperation
-from dynamokv.protocol.node_state import MemberState, NodeState
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.records.keys import partition_of
 from dynamokv.ring.record import JointOwners, replicas_of
@@ -232,7 +232,7 @@ def quorum_of(
     return Quorum(*groups[0], groups[1:], state.ring.address_of)
 
 
-class QuorumOperation(PendingOperation[MemberState]):
+class QuorumOperation[State: NodeState](PendingOperation[State]):
     """A request that this node coordinates: a get, a put, or a round of Paxos."""
 
     quorum = Quorum(NO_OWNERS, 0)  # before and between steps; no answer changes it

@@ -14,7 +14,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import MessageHandler
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.node_state import MemberState, NodeState
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import Trait, having
 
@@ -38,10 +38,10 @@ class RequestDrain:
             of client requests, so that those are refused.
     """
 
-    def __init__(
+    def __init__[State: NodeState](
         self,
         state: NodeState,
-        pending: PendingRequests[MemberState],
+        pending: PendingRequests[State],
         refuse: MessageHandler,
         stop_caching: Callable[[], list[Effect]],
         *handlers: dict[type[Any], Any],

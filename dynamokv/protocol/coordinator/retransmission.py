@@ -18,7 +18,7 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.node_state import MemberState
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.schema import Trait, having, is_write
 
@@ -34,7 +34,7 @@ class Retransmission(Mechanism):
 
     upkeep_needs_ready = True
 
-    def __init__(self, pending: PendingRequests[MemberState]) -> None:
+    def __init__[State: NodeState](self, pending: PendingRequests[State]) -> None:
         self._pending = pending
         self._seen: set[int] = set()  # the requests that were pending at the last upkeep
         self._without_relay: set[NodeId] = set()  # members whose region's relay may be gone

@@ -25,16 +25,16 @@ from dynamokv.protocol.base.effects import Defer, Effect, Origin, WaitCondition,
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
-from dynamokv.protocol.node_state import MemberState, NodeState
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.large_records import LARGE_RECORDS_BYTES, LargeRecords
 from dynamokv.records.keys import is_barrier_row
 from dynamokv.records.record import size_of
 from dynamokv.wire.messages import PutRequest, RefusedReason, Replicate
 
 
-def start_in_turn(
-    pending: PendingRequests[MemberState],
-    operation: PendingOperation[MemberState],
+def start_in_turn[State: NodeState](
+    pending: PendingRequests[State],
+    operation: PendingOperation[State],
     on_turn: Callable[[], object] = lambda: None,
 ) -> list[Effect]:
     """Start a put or a round of Paxos while memory is short, or defer its request.

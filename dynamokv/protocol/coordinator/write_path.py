@@ -16,7 +16,7 @@ from typing import Any
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, Write, WriteFailed, Written
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.node_state import MemberState, NodeState
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import grows
 from dynamokv.records.keys import partition_of
@@ -29,8 +29,8 @@ _new_write_failed = constructor(WriteFailed)
 _new_written = constructor(Written)
 
 
-def admit(
-    pending: PendingRequests[MemberState], origin: Origin, request: Any, *, is_first: bool = True
+def admit[State: NodeState](
+    pending: PendingRequests[State], origin: Origin, request: Any, *, is_first: bool = True
 ) -> list[Effect] | None:
     """``None`` if this node may coordinate a write: it owns the key, its replica is healthy, and it
     has room. Otherwise, the effects that forward or refuse the request.

@@ -94,8 +94,9 @@ class FastAtomicRead(FastRead):
         pending.enter(self, asked, message_bytes(self.prepare))
         if len(record) > LARGE_RECORDS_BYTES:
             state.load.large_records.hold(id, len(record))
-        self.sent = [Send(owner, self.prepare) for owner in asked]
-        return self.sent
+        effects: list[Effect] = [Send(owner, self.prepare) for owner in asked]
+        self.sent = effects
+        return effects
 
     def finish(self, state: ExtendedState) -> list[Effect] | None:
         """Reply with the value. ``FastQuorums`` calls this when a peer's digest has matched."""

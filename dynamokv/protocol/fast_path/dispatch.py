@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.protocol.base.effects import Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
@@ -23,10 +23,10 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Nack, Promise
 from dynamokv.wire.messages.submissions import Submit
 
-FastStart: TypeAlias = Callable[[Origin, Any], "list[Effect] | None"]
+type FastStart = Callable[[Origin, Any], list[Effect] | None]
 """Called with (origin, request). The origin is the peer or the local call that gets the reply."""
 
-FastHandler: TypeAlias = Callable[[bytes, Any], "list[Effect] | None"]
+type FastHandler = Callable[[bytes, Any], list[Effect] | None]
 """Called with (sender, message)."""
 
 _ANSWERS: Final = m.DigestMatch, Promise, Nack, m.AtomicDone, m.AtomicBatchDone

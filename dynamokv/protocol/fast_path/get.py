@@ -74,8 +74,9 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     # Register it, note the peer as ``asked``, and take that peer's flow-control credit.
     id = quorums.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
     fetch = _new_fetch(id, get.version, request.budget_ms, keys, digests(found))
-    get.sent = [_new_send(peer, fetch)]  # kept for retransmission
-    return get.sent
+    effects: list[Effect] = [_new_send(peer, fetch)]
+    get.sent = effects  # kept for retransmission
+    return effects
 
 
 class FastGet(FastRead):

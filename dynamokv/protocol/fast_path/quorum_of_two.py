@@ -21,7 +21,7 @@ A fast request is a ``FastOperation``, which holds data and has no handlers of i
 from __future__ import annotations
 
 from abc import abstractmethod
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect
 from dynamokv.protocol.coordinator.operation import FastOperation
@@ -32,7 +32,7 @@ from dynamokv.ring.record import JointOwners
 from dynamokv.types import MAJORITIES, NodeId
 from dynamokv.wire import messages as m
 
-Owners: TypeAlias = tuple[NodeId, ...]
+type Owners = tuple[NodeId, ...]
 
 MAJORITY: Final = 2
 

@@ -35,7 +35,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base import effects as e
@@ -62,9 +62,9 @@ class ParkedRequest(NamedTuple):
     expires_at: float
 
 
-Parked: TypeAlias = list[ParkedRequest]
+type Parked = list[ParkedRequest]
 
-Handler: TypeAlias = Callable[[Any, bytes, Any], list[Effect]]  # (state, sender, request)
+type Handler = Callable[[Any, bytes, Any], list[Effect]]  # (state, sender, request)
 
 EXPIRED: Final = "the request expired in a queue before this member read it"
 NO_MEMBER: Final = "the sender is no member of the ring, so its records are not taken"

@@ -29,7 +29,7 @@ Rules:
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.types import SINGLES
@@ -52,7 +52,7 @@ BEHIND: Final = Refusal(
 """The refusal for other processes' requests while this node cannot keep up (``queue_delay.py``)."""
 
 
-_Held: TypeAlias = tuple[float, bool, int, int, int]
+type _Held = tuple[float, bool, int, int, int]
 """One request: when it began, whether it reads, its own bytes, those of its answers, and the bytes
 that it holds, which include a reserve for answers. A plain tuple, because each request has one."""
 

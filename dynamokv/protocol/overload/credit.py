@@ -24,14 +24,13 @@ from __future__ import annotations
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterable
 from math import inf
-from typing import TypeAlias
 
 from dynamokv import limits
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.round_trips import RoundTrips
 from dynamokv.util.backoff import Backoff
 
-Question: TypeAlias = tuple[int, float, float]
+type Question = tuple[int, float, float]
 """A message that expects an answer: its size, when it was sent, and its deadline. A plain tuple,
 because one is made per message."""
 

@@ -26,7 +26,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from itertools import repeat
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from dynamokv import limits
 
@@ -51,8 +51,6 @@ SPREAD_FACTOR: Final = 1.1
 PATIENCE_ROUND_TRIPS: Final = 2
 """By how many round trips a timeout is extended: one for the answer, and one for jitter or a lost
 packet."""
-
-PeerId = TypeVar("PeerId", bound=bytes)
 
 
 class RoundTrips:
@@ -115,7 +113,9 @@ class RoundTrips:
         distance = max(map(self.distances.get, peers, repeat(0.0)), default=0.0)
         return seconds + PATIENCE_ROUND_TRIPS * distance
 
-    def ranks(self, peers: Iterable[PeerId], lags: Mapping[PeerId, float]) -> dict[PeerId, float]:
+    def ranks[PeerId: bytes](
+        self, peers: Iterable[PeerId], lags: Mapping[PeerId, float]
+    ) -> dict[PeerId, float]:
         """A sort key for each peer: 0 for the nearest peer and for those about as near, and the
         distance for all others. A peer's entry in ``lags``, the seconds by which its recent answers
         were late, is added to its distance first."""

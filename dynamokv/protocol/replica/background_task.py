@@ -19,7 +19,6 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from math import inf
-from typing import TypeAlias
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
@@ -30,7 +29,7 @@ from dynamokv.protocol.base.read_budget import STEP_BYTES, RowPage
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.util.backoff import Backoff
 
-Rows: TypeAlias = Iterable[tuple[bytes, bytes]]
+type Rows = Iterable[tuple[bytes, bytes]]
 
 
 class BorrowedPage:

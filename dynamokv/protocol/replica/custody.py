@@ -253,5 +253,5 @@ def _may_have_rows(reader: Reader, start: bytes, end: bytes) -> bool:
     try:
         # ``attempt`` raises ``WouldBlock`` instead of waiting for the disk.
         return reader.working_set.attempt(any, reader.scan(start, end))
-    except (StorageError, WouldBlock):
+    except StorageError, WouldBlock:
         return True

@@ -8,7 +8,7 @@ conditions that holds.
 
 from __future__ import annotations
 
-from typing import Final, NewType, TypeAlias
+from typing import Final, NewType
 
 Condition = NewType("Condition", str)
 """A reason not to use a copy, as operators read it."""
@@ -33,7 +33,7 @@ MOVING: Final = Condition("the partition moves to other owners")
 UNREADABLE: Final = Condition("a read of the partition has failed")
 DAMAGED: Final = Condition("rows of the partition wait for repair from other owners")
 
-Use: TypeAlias = tuple[Condition, ...]
+type Use = tuple[Condition, ...]
 
 READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT, REFUSING, STALLED)
 """Answer a read at consistency ``ONE`` from this copy. Only this use tests ``JUST_STARTED``: the

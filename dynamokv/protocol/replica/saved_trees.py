@@ -368,7 +368,7 @@ class SavedTrees:
             found, positions = self._read_trees(actor)
             if self._journal is not None:
                 self._replay(self._journal, found, positions)
-        except (StorageError, ValueError):
+        except StorageError, ValueError:
             # Saved trees only save time: without them, all trees are built.
             found = {}
             positions = {}

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from struct import Struct
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.limits import KiB
 from dynamokv.ports import Reader, Row
@@ -37,7 +37,7 @@ POSITION_BYTES: Final = 8
 CHANGE_HEADER: Final = Struct(">HII")
 """Begins a change: the lengths of its key, its old head and its new head, which follow."""
 
-LoggedChange: TypeAlias = tuple[int, bytes, bytes | None, bytes | None]
+type LoggedChange = tuple[int, bytes, bytes | None, bytes | None]
 """The position of a change, its key, its old head and its new head."""
 
 

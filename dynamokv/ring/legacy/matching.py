@@ -20,9 +20,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from typing import TypeAlias
 
-Choices: TypeAlias = Callable[[int], Iterable[int]]
+type Choices = Callable[[int], Iterable[int]]
 """Partition -> the bins that it may hold, nearest first, possibly with repetitions. All calls for a
 partition return the same bins."""
 

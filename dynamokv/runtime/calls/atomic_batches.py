@@ -37,7 +37,7 @@ from functools import partial
 from itertools import chain, compress
 from math import ceil
 from operator import not_
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
@@ -52,7 +52,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.schema import is_write
 
-Group: TypeAlias = list[int]
+type Group = list[int]
 """Positions in a batch."""
 
 FEW_CALLS: Final = 4

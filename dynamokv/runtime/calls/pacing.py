@@ -23,9 +23,9 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Hashable
-from typing import Final, TypeAlias
+from typing import Final
 
-Kind: TypeAlias = tuple[Hashable, Hashable]
+type Kind = tuple[Hashable, Hashable]
 """The route of calls, and their options."""
 
 WAIT_SECONDS: Final = 0.02

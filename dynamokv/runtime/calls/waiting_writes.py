@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
@@ -69,10 +69,7 @@ class WaitingWrite:
             self.waiter.set_result(reply)
 
 
-W = TypeVar("W", bound=WaitingWrite)
-
-
-class SentWrites(Generic[W]):
+class SentWrites[W: WaitingWrite]:
     """The future for the reply to one request in flight, which carries these ``writes``. When the
     request ends, ``on_end`` is called with this object and the reply or exception. ``on_end`` has
     to empty ``writes``, which marks the future as done."""
@@ -95,7 +92,7 @@ class SentWrites(Generic[W]):
     set_exception = set_result
 
 
-class WriteWaits(Generic[W]):
+class WriteWaits[W: WaitingWrite]:
     """The writes that wait in one ``PutOrder`` or ``WriteOrder``. When a write is refused, ``fail``
     is called with the write and the refusal."""
 

@@ -14,7 +14,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.util.real_time import perf_counter
 from dynamokv.util.threads import OwnThread
@@ -29,7 +29,7 @@ IDLE_SECONDS: Final = 5.0
 ROUND_SECONDS: Final = 0.0003
 """Time for the queued callbacks in one round of the loop. Other calls run in between."""
 
-_Action: TypeAlias = Callable[[], None]
+type _Action = Callable[[], None]
 
 
 class ReadPool:
@@ -91,7 +91,7 @@ class ReadPool:
             self._threads += 1
         try:
             OwnThread("dynamokv-read", self._work).start()
-        except (RuntimeError, MemoryError):
+        except RuntimeError, MemoryError:
             with self._lock:
                 self._is_starting = False
                 self._threads -= 1

@@ -26,7 +26,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeAlias
 
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.ports import (
@@ -50,7 +49,7 @@ from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.storage")
 
-Job: TypeAlias = tuple[Callable[[], str], Callable[[str], None]]
+type Job = tuple[Callable[[], str], Callable[[str], None]]
 """A call that may block on the disk and returns an error text, empty for success; and the callback
 that gets this text."""
 

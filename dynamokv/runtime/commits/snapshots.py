@@ -38,7 +38,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.base.effects import Effect, Origin, answer
@@ -58,7 +58,7 @@ from dynamokv.wire.messages.snapshots import (
     SnapshotStep,
 )
 
-Later: TypeAlias = Callable[[float, Callable[[], None]], None]
+type Later = Callable[[float, Callable[[], None]], None]
 """Runs an action on the loop after some seconds, and then sends messages and commits."""
 
 OPEN_MAX: Final = 4

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Version
@@ -59,7 +59,7 @@ of them have to be read."""
 
 _COUNTER_PARTS: Final = {SHARE: "share", BASE: "base", RESET: "reset"}
 
-Topics: TypeAlias = Mapping[int, Callable[[Inspect], dict[str, Any]]]
+type Topics = Mapping[int, Callable[[Inspect], dict[str, Any]]]
 
 
 def topics(core: MemberNode) -> Topics:

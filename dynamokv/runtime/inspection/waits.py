@@ -22,7 +22,7 @@ from collections import defaultdict, deque
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice, takewhile
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from zlib import crc32
 
 from dynamokv.causality.hlc import wall_ms_of
@@ -79,7 +79,7 @@ class _WaitSpan:
         return max(0.0, min(until, self.until) - max(since, self.since))
 
 
-_Sighting: TypeAlias = tuple[Hashable, Blame, Any]
+type _Sighting = tuple[Hashable, Blame, Any]
 """A wait that a sample has seen: its identity, its cause, and its message or None."""
 
 

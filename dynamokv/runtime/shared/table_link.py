@@ -99,7 +99,7 @@ class TableLink:
             files = _receive(connection)
         except BlockingIOError:
             return
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._try_later()
             return
         self.stop()

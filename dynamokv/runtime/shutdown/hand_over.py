@@ -11,7 +11,6 @@ member itself refuses it once the hand-over makes no progress.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 from dynamokv.errors import ChangeRefused, DynamoKVError
 from dynamokv.ring.record_plan import depends_on
@@ -22,7 +21,7 @@ from dynamokv.wire.messages import Management
 
 log = get_logger("dynamokv.ring")
 
-IsGuess: TypeAlias = Callable[[], bool]
+type IsGuess = Callable[[], bool]
 """Says whether the end of the application is only a guess."""
 
 

@@ -57,13 +57,13 @@ def refuse_second_store(config: NodeConfig) -> None:
         if not _locks:
             path = folder_of_user(IN_MEMORY) / "alone"
             _locks.append(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
-    except (OSError, ConfigError):
+    except OSError, ConfigError:
         return  # the member itself needs no file
     try:
         # Lock the one byte whose offset is the master's process id. So only workers of the same
         # master conflict. A process that holds the lock may take it again.
         fcntl.lockf(_locks[0], fcntl.LOCK_EX | fcntl.LOCK_NB, 1, master)
-    except (BlockingIOError, PermissionError):
+    except BlockingIOError, PermissionError:
         raise ConfigError(
             f"another process of this {server.name} has a store of its own, so the two would not "
             "see each other's writes: pass shared=True and a data_dir, so that they share one "

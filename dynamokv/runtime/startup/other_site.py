@@ -98,7 +98,7 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
             # The IP addresses, with the port, at which the member would listen. Port 0 is any free
             # one, so it has no conflict.
             bound = seeds.processes(own.bind, await names.find(host)) if port else ()
-    except (ConfigError, TimeoutError):
+    except ConfigError, TimeoutError:
         return ""  # a client needs no address
 
     def is_foreign() -> bool:

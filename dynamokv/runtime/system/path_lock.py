@@ -54,7 +54,7 @@ class PathLock:
                 f"data directory {directory} was deleted, emptied, moved or mounted over, and its "
                 "member still runs: stop that process first"
             ) from None
-        except (OSError, ConfigError):
+        except OSError, ConfigError:
             pass
 
     def release(self) -> None:

@@ -13,14 +13,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import TypeVar
 
 from dynamokv.util.threads import OwnThread
 
-T = TypeVar("T")
 
-
-async def in_thread(
+async def in_thread[T](
     name: str,
     job: Callable[[], T],
     abandoned: Callable[[T], None] = lambda _: None,
@@ -85,6 +82,6 @@ def _start(name: str, job: Callable[[], None]) -> None:
     try:
         OwnThread(name, job).start()
     except RuntimeError:
-        # From Python 3.12 on, an interpreter that shuts down starts no more threads.
+        # An interpreter that shuts down starts no more threads.
         with contextlib.suppress(Exception):
             job()

@@ -2,8 +2,8 @@
 
 All greenlets run on one thread, and asyncio keeps the running loop per thread. So each of our loops
 is set as the running loop only while its own greenlet runs. Otherwise a second handle could not
-start its loop, and Django would refuse every database query as a call from async code. From
-Python 3.14 on, the current task is kept per thread too, so it is swapped with its loop.
+start its loop, and Django would refuse every database query as a call from async code. The
+current task is kept per thread too, so it is swapped with its loop.
 """
 
 from __future__ import annotations

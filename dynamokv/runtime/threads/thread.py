@@ -29,7 +29,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from dynamokv import limits
 from dynamokv.errors import ClosedError
@@ -41,8 +41,6 @@ from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
 from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import OwnThread, check_may_wait, on_own_thread
-
-T = TypeVar("T")
 
 log = get_logger("dynamokv.runtime")
 
@@ -162,7 +160,7 @@ class LoopThread:
         """The result of a future that the loop sets. Raises ``TimeoutError`` after ``seconds``."""
         return future.wait(seconds)
 
-    def run(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def run[T](self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine function on the loop, and wait for it. If the wait is interrupted
         (Ctrl-C), the coroutine continues until ``end``."""
         check_may_wait()  # raises on a thread of this library, where the wait would deadlock
@@ -171,7 +169,9 @@ class LoopThread:
         result: T = future.wait()
         return result
 
-    def call(self, function: Callable[..., T], *arguments: Any, seconds: float | None = None) -> T:
+    def call[T](
+        self, function: Callable[..., T], *arguments: Any, seconds: float | None = None
+    ) -> T:
         """Call a plain function on the loop, and wait for it. Raises ``TimeoutError`` after
         ``seconds``."""
         check_may_wait()
@@ -260,7 +260,7 @@ class LoopThread:
             try:
                 self.loop.run_forever()
                 return
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 # Raised by a logging handler, for example. Only the application ends its process.
                 log.exception("an attempt to end the process on a dynamokv thread was ignored")
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from itertools import islice
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-StartJob: TypeAlias = Callable[[Callable[[], None], Callable[[], None]], None]
+type StartJob = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs its first argument on a thread that may wait. Later it runs the second on the event loop."""
 
-Soon: TypeAlias = Callable[[Callable[[], None]], object]
+type Soon = Callable[[Callable[[], None]], object]
 """Runs its argument on the event loop, between two steps of the core. Functions run in the order in
 which they were passed."""
 

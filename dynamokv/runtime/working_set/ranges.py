@@ -20,15 +20,15 @@ from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
 from operator import itemgetter
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from dynamokv.limits import MiB
 from dynamokv.ports import Range, Row, WouldBlock
 from dynamokv.runtime.working_set.fetches import DiskFetch, Fetches
 from dynamokv.storage.page_cache import this_thread
 
-OpenScan: TypeAlias = Callable[[bytes, bytes], Iterator[Any]]
-ScanKind: TypeAlias = Literal["values", "heads", "walk", "reverse walk"]
+type OpenScan = Callable[[bytes, bytes], Iterator[Any]]
+type ScanKind = Literal["values", "heads", "walk", "reverse walk"]
 
 SCAN_ROWS: Final = 1024
 """The most rows that one fetch reads for a scan."""

@@ -36,7 +36,7 @@ from contextlib import suppress
 from copy import copy
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import ROW_HEAD_BYTES, MiB
@@ -47,8 +47,6 @@ from dynamokv.runtime.working_set.ranges import FetchedRanges, OpenScan, Snapsho
 from dynamokv.runtime.working_set.row_fetch import RowFetch
 from dynamokv.storage.page_cache import this_thread
 from dynamokv.util.classes import NamedTuple
-
-T = TypeVar("T")
 
 ENTRY_BYTES: Final = 256
 """The memory of an entry without its value."""
@@ -247,7 +245,7 @@ class DiskWorkingSet:
         attempt."""
         try:
             self.attempt(self.get, key, head)
-        except (WouldBlock, StorageError):
+        except WouldBlock, StorageError:
             return True
         self.extra_reads -= 1
         return False
@@ -337,7 +335,7 @@ class DiskWorkingSet:
         # read the remaining rows from the other.
         return SnapshotScan(self.fetches, scan(start, end), scan(start, end))
 
-    def attempt(self, step: Callable[..., T], *arguments: Any) -> T:
+    def attempt[T](self, step: Callable[..., T], *arguments: Any) -> T:
         """Call a function that can be repeated, so that its misses raise ``WouldBlock``."""
         could_retry = self.may_retry
         self.may_retry = True
@@ -347,7 +345,7 @@ class DiskWorkingSet:
             # If the function has changed something and cleared the flag, it stays cleared.
             self.may_retry &= could_retry
 
-    def off_loop(self, read: Callable[..., T], *arguments: Hashable) -> T:
+    def off_loop[T](self, read: Callable[..., T], *arguments: Hashable) -> T:
         """Call a function on another thread. Raises ``WouldBlock`` until the function has finished.
         Repeating this call with the same arguments then returns the result."""
         call = read, arguments

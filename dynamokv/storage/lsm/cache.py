@@ -25,9 +25,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Mapping
 from threading import Lock
 from time import sleep
-from typing import Final, Generic, TypeAlias, TypeVar
-
-Key = TypeVar("Key", bound=Hashable)
+from typing import Final
 
 ENTRY_BYTES: Final = 104
 """Memory of a dict entry: a slot of 24 bytes, an index of up to 8, and free space to grow, which is
@@ -51,7 +49,7 @@ An entry that is read often still gets in soon. The number is a prime, so that r
 reads do not always skip the same entries."""
 
 
-class _Generations(Generic[Key]):
+class _Generations[Key: Hashable]:
     """The entries of a cache. The caller of any method must hold ``lock``. Reading the dicts
     directly needs no lock.
 
@@ -130,7 +128,7 @@ class _Generations(Generic[Key]):
             self.young_bytes = 0
 
 
-class Cache(Generic[Key]):
+class Cache[Key: Hashable]:
     """A bounded cache of bytes.
 
     Attributes:
@@ -265,10 +263,10 @@ def _charge(key: Hashable, value: bytes) -> int:
     return key.__sizeof__() + value.__sizeof__() + ENTRY_BYTES
 
 
-RowCache: TypeAlias = Cache[bytes]
+type RowCache = Cache[bytes]
 """Values by key."""
 
-BlockCache: TypeAlias = Cache[int]
+type BlockCache = Cache[int]
 """Uncompressed blocks by ``block_id``. No entry ever becomes outdated: a block never changes, and
 the number of an SSTable is never reused."""
 

@@ -32,7 +32,7 @@ def without_known(
     for whole in lost:
         try:
             known = _keys(newer, whole)
-        except (TableDamaged, OSError):
+        except TableDamaged, OSError:
             known = None
         if known is None:
             left.append(replace(whole, mixed=True))

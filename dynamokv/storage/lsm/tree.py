@@ -19,11 +19,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from dynamokv.ports import Row
 
-Range: TypeAlias = tuple[bytes, bytes]
+Range = tuple[bytes, bytes]
 """Keys with start <= key < end."""
 
 LEVELS: Final = 7
@@ -78,7 +78,7 @@ class LostRange:
     that would have made more than ``LOST_MAX`` ranges."""
 
 
-Levels: TypeAlias = tuple[tuple[TableMeta, ...], ...]
+Levels = tuple[tuple[TableMeta, ...], ...]
 EMPTY_LEVELS: Final[Levels] = ((),) * LEVELS
 
 

@@ -13,7 +13,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from operator import attrgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.errors import CorruptionError
 from dynamokv.limits import KiB
@@ -37,7 +37,7 @@ _MASKS: Final = masks()
 _heads_of: Final = attrgetter("heads")
 """Where a table keeps the first bytes of its large values; ``None`` if it has no such values."""
 
-Tables: TypeAlias = Mapping[int, Table]
+type Tables = Mapping[int, Table]
 """Open tables by number."""
 
 

@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 MILLISECOND: Final = 1_000_000
 SECOND: Final = 1_000_000_000
 
-Action: TypeAlias = Callable[[], None]
+type Action = Callable[[], None]
 
 
 def nanoseconds(seconds: float) -> int:

@@ -21,8 +21,6 @@ Rules:
     - Related lists are parallel lists of the same length: the cheapest form to encode and check.
 """
 
-from typing import TypeAlias
-
 from dynamokv.util.classes import AnyNamedTuple
 from dynamokv.wire.messages.atomic import AtomicBatch as AtomicBatch
 from dynamokv.wire.messages.atomic import AtomicBatchDone as AtomicBatchDone
@@ -45,5 +43,5 @@ from dynamokv.wire.messages.ranges import ListRange as ListRange
 from dynamokv.wire.messages.replication import *  # noqa: F403
 from dynamokv.wire.messages.snapshots import SnapshotRequest as SnapshotRequest
 
-Message: TypeAlias = AnyNamedTuple
+Message = AnyNamedTuple
 """Any declared message."""

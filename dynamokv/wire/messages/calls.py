@@ -12,7 +12,7 @@ A ``Parallel`` list is as long as the last list before it that is not parallel i
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from dynamokv.records.keys import partition_of
 from dynamokv.util.classes import NamedTuple
@@ -330,7 +330,7 @@ class StatusReply(NamedTuple):
     document: bytes
 
 
-CallRequest: TypeAlias = (
+CallRequest = (
     PutRequest
     | GetRequest
     | ListRange

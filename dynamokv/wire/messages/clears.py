@@ -10,7 +10,7 @@ latest version of any partition in a member's topology. A new mark raises it.
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from dynamokv import limits
 from dynamokv.records.keys import is_atomic_name, is_lease_name
@@ -30,9 +30,9 @@ def _is_cache_prefix(prefix: bytes) -> bool:
     return is_atomic_name(prefix + b"-") and not is_lease_name(prefix)
 
 
-_Prefix: TypeAlias = Annotated[bytes, Bounds(test=_is_cache_prefix, is_data=False)]
-_Length: TypeAlias = Annotated[int, Bounds(most=limits.KEY_BYTES_MAX)]
-_Lengths: TypeAlias = Annotated[list[_Length], Bounds(most=limits.CLEAR_LENGTHS_MAX)]
+_Prefix = Annotated[bytes, Bounds(test=_is_cache_prefix, is_data=False)]
+_Length = Annotated[int, Bounds(most=limits.KEY_BYTES_MAX)]
+_Lengths = Annotated[list[_Length], Bounds(most=limits.CLEAR_LENGTHS_MAX)]
 
 
 # This request waits for a change of the topology, so it is exempt from flow control.

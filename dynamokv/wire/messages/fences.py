@@ -8,14 +8,14 @@ catalog, because its write would bypass an index or a feed.
 
 from __future__ import annotations
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from dynamokv import limits
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Trait, message
 from dynamokv.wire.fields import Duration
 
-_Bucket: TypeAlias = Annotated[bytes, Bounds(most=limits.BUCKET_NAME_BYTES_MAX, is_data=False)]
+_Bucket = Annotated[bytes, Bounds(most=limits.BUCKET_NAME_BYTES_MAX, is_data=False)]
 
 
 @message(170, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED)

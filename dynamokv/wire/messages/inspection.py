@@ -6,7 +6,7 @@ The core only routes them to ``runtime/inspection``.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
@@ -51,7 +51,7 @@ class RowKind(IntEnum):
     """As ``KEPT``, with several concurrent values."""
 
 
-_Count: TypeAlias = Annotated[int, Bounds(most=(1 << 48) - 1)]
+_Count = Annotated[int, Bounds(most=(1 << 48) - 1)]
 """A number of at most 48 bits, so that a sum of many such numbers still fits into the 64 bits of a
 message's field."""
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 from hashlib import blake2b
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from dynamokv.records.keys import partition_of
 from dynamokv.util.classes import NamedTuple
@@ -43,7 +43,7 @@ class Content(IntEnum):
     always a ``Page``."""
 
 
-_ContentNumber: TypeAlias = Annotated[int, Bounds(min(Content).value, max(Content).value)]
+_ContentNumber = Annotated[int, Bounds(min(Content).value, max(Content).value)]
 
 
 @message(80, Trait.DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED)

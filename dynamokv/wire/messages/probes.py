@@ -21,7 +21,7 @@ that with the higher incarnation wins. Only the member itself raises it, and so 
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from dynamokv import limits
 from dynamokv.util.classes import NamedTuple
@@ -64,10 +64,10 @@ class ProbedState(IntEnum):
     """It did not refute the suspicion in time, and no helper was connected to it."""
 
 
-_Subjects: TypeAlias = Annotated[list[MemberId], Bounds(1, limits.MEMBERS_MAX, distinct=True)]
-_Boot: TypeAlias = Annotated[int, Bounds(most=BOOT_MS_MAX)]
-_Counter: TypeAlias = Annotated[int, Bounds(most=COUNTER_MAX)]
-_State: TypeAlias = Annotated[int, Bounds(most=max(ProbedState).value)]
+_Subjects = Annotated[list[MemberId], Bounds(1, limits.MEMBERS_MAX, distinct=True)]
+_Boot = Annotated[int, Bounds(most=BOOT_MS_MAX)]
+_Counter = Annotated[int, Bounds(most=COUNTER_MAX)]
+_State = Annotated[int, Bounds(most=max(ProbedState).value)]
 
 
 @message(24)
@@ -128,6 +128,6 @@ class ProbeNack(NamedTuple):
     accusers: Parallel[list[MemberId]]
 
 
-LivenessMessage: TypeAlias = Probe | ProbeAck | ProbeFor | ProbeNack
+LivenessMessage = Probe | ProbeAck | ProbeFor | ProbeNack
 
 PROBES = (Probe, ProbeAck, ProbeFor, ProbeNack)

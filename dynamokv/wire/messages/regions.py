@@ -7,7 +7,7 @@ coordinator.
 
 from __future__ import annotations
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from dynamokv import limits
 from dynamokv.util.classes import NamedTuple
@@ -15,7 +15,7 @@ from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
 from dynamokv.wire.fields import Duration, MemberId, RowKeys
 from dynamokv.wire.messages import CALL, Purpose, Replicate, atomic
 
-Onward: TypeAlias = Annotated[list[MemberId], Bounds(most=2 * limits.REPLICAS_MAX, is_data=False)]
+Onward = Annotated[list[MemberId], Bounds(most=2 * limits.REPLICAS_MAX, is_data=False)]
 """The other owners in the receiver's region, to which it passes the write on."""
 
 
@@ -61,8 +61,8 @@ class DropRegion(NamedTuple):
     region: str
 
 
-Replicating: TypeAlias = Replicate | atomic.Accept | atomic.AcceptAll
-AnyRelay: TypeAlias = Relay | RelayAccept
+Replicating = Replicate | atomic.Accept | atomic.AcceptAll
+AnyRelay = Relay | RelayAccept
 
 
 def relay_of(write: Replicating, coordinator: bytes, onward: list[bytes]) -> AnyRelay:

@@ -12,7 +12,7 @@ gets a ``Failed``.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from dynamokv import limits
 from dynamokv.records.keys import SNAPSHOT_ID_BYTES, is_atomic_row
@@ -72,9 +72,9 @@ class SnapshotLoss(IntEnum):
     DISK_ERROR = 7
 
 
-_Step: TypeAlias = Annotated[int, Bounds(min(SnapshotStep).value, max(SnapshotStep).value)]
-_Id: TypeAlias = Annotated[bytes, Bounds(most=SNAPSHOT_ID_BYTES, is_data=False)]
-_AtomicRow: TypeAlias = Annotated[bytes, Bounds(test=is_atomic_row)]
+_Step = Annotated[int, Bounds(min(SnapshotStep).value, max(SnapshotStep).value)]
+_Id = Annotated[bytes, Bounds(most=SNAPSHOT_ID_BYTES, is_data=False)]
+_AtomicRow = Annotated[bytes, Bounds(test=is_atomic_row)]
 
 
 @message(176, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.RATE_LIMITED)

@@ -9,7 +9,7 @@ answer repeats the ``epoch`` and the ``ballot`` of its request, except for ``Sup
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Trait, message
@@ -73,5 +73,5 @@ class Superseded(NamedTuple):
     epoch: int
 
 
-VoteRequest: TypeAlias = RingPrepare | RingAccept
-VoteAnswer: TypeAlias = RingPromise | RingAccepted | Outvoted | Superseded
+VoteRequest = RingPrepare | RingAccept
+VoteAnswer = RingPromise | RingAccepted | Outvoted | Superseded

@@ -338,7 +338,6 @@ def test_a_factory_may_make_the_same_model_with_a_cached_method_again(node):
     assert make().total() == make().total() == id(runs[0])
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier versions evaluate annotations")
 def test_annotations_are_not_evaluated(node, request):
     @dataclass
     class Place:

@@ -9,7 +9,6 @@ from datetime import date, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from ipaddress import IPv4Address, ip_network
 from pathlib import PurePosixPath, PureWindowsPath
-from typing import Generic, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -18,7 +17,6 @@ import pytest
 from dynamokv import UsageError
 from dynamokv.api.cached.keys import Keys, NoKey
 
-T = TypeVar("T")
 NOON = datetime(2020, 1, 1, 12)
 HOUR = timedelta(hours=1)
 
@@ -38,7 +36,7 @@ def holding(value, **state):
 
 
 @dataclass
-class Api(Generic[T]):
+class Api[T]:
     host: str = "h"
 
 

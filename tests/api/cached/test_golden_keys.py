@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path, PurePosixPath
-from typing import Generic, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -20,14 +19,13 @@ from dynamokv.api.cached.keys import Keys
 
 pydantic = pytest.importorskip("pydantic")
 
-T = TypeVar("T")
 Pair = namedtuple("Pair", "a b")
 Colour = enum.IntEnum("Colour", "RED")
 Right = enum.Flag("Right", "READ WRITE")
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     x: T
     tags: list = field(default_factory=list, compare=False)
 

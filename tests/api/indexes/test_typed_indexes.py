@@ -72,7 +72,7 @@ class Video(BaseModel):
     point: Point
     clips: dict[str, Clip]
     notes: Any
-    sequel: "Video | None"
+    sequel: Video | None
 
     @computed_field
     def slug(self) -> str:

@@ -54,7 +54,7 @@ def test_each_row_comes_once_and_in_order_whatever_fails(seed):
     while not members.ahead.over:
         try:
             keys += members.next_keys()
-        except (Overloaded, ReadFailed):
+        except Overloaded, ReadFailed:
             assert members.rounds
     assert keys == members.rows
 

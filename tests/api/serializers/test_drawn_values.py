@@ -38,7 +38,7 @@ def test_a_cached_function_tells_its_arguments_apart_and_returns_its_result(kv, 
         _, value = drawn(r, depth=r.randrange(3))
         try:
             first = echo(value)
-        except (SerializationError, UsageError):
+        except SerializationError, UsageError:
             continue
         returned += 1
         calls.clear()

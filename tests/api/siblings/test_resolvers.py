@@ -15,7 +15,7 @@ from math import inf, nan
 from operator import itemgetter
 from random import Random
 from types import SimpleNamespace
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -34,7 +34,6 @@ from tests.api.conftest import siblings
 from tests.api.siblings.test_sibling_errors import NAMED, READS
 from tests.api.typed.test_typed import FORMS
 
-T = TypeVar("T")
 JSON = SimpleNamespace(dumps=lambda value: json.dumps(value).encode(), loads=json.loads)
 NUMBERS = [-inf, -3, Decimal("0.1"), 0.1, 2, Decimal("12.50"), 2**80, Decimal("Infinity")]
 ATOMS = [None, "a", b"a", nan, date(2020, 1, 1), datetime(2020, 1, 1, tzinfo=UTC), UUID(int=1), 7]
@@ -142,9 +141,9 @@ class Second(TypedDict):
     at: tuple[int, ...]
 
 
-class Tree(BaseModel, Generic[T], frozen=True, extra="allow"):
+class Tree[T](BaseModel, frozen=True, extra="allow"):
     at: T
-    child: "Tree[T] | None" = None
+    child: Tree[T] | None = None
 
 
 @dataclass

@@ -176,7 +176,7 @@ class Game:
         self._conflicts, self._runs = random.choice([0, 1, 2]), 0
         try:
             result = self._transact(script)
-        except (dynamokv.DynamoKVError, Refused):
+        except dynamokv.DynamoKVError, Refused:
             result = None
         # Each rival has written before the transaction ended.
         expected, self._state = expected_of(script, self._state) or (None, self._state)

@@ -1,6 +1,5 @@
 """A typed value is read back the same in all its parts or refused, and no error shows it."""
 
-import sys
 import traceback
 from collections import deque
 from dataclasses import dataclass, field, make_dataclass
@@ -9,7 +8,7 @@ from decimal import Decimal
 from functools import cached_property
 from json import dumps, loads
 from types import SimpleNamespace
-from typing import Annotated, Any, Generic, Literal, TypeVar
+from typing import Annotated, Any, Literal
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -21,8 +20,6 @@ from dynamokv import InvalidValue, SerializationError
 from dynamokv.api.typed.value_type import ValueType
 from dynamokv.util.logs import get_logger
 from tests.support.signals import lost_interrupts
-
-T = TypeVar("T")
 
 TOKEN = "sk-hunter2"
 BERLIN = datetime(2027, 3, 22, 9, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -67,7 +64,7 @@ class Special(Entity):
     pass
 
 
-class Box(BaseModel, Generic[T]):
+class Box[T](BaseModel):
     item: T
 
 
@@ -213,11 +210,10 @@ def test_the_exception_of_a_signal_handler_arrives_as_itself(node, key):
     assert lost_interrupts(lambda: (bucket.put(key, value), bucket.get(key))) == {}
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are deferred from 3.14 on")
 def test_a_class_may_name_itself(node, key):
     @dataclass
     class Tree:
-        children: list[Tree]  # noqa: F821
+        children: list[Tree]
 
         def show(self) -> OnlyForTypeCheckers: ...  # noqa: F821
 

@@ -13,7 +13,6 @@ from dynamokv.limits import FOUND_GRACE_SECONDS, PARKED_MAX
 from dynamokv.merkle.messages import CompareRoot, CompareRoots
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.request_gate import (
-    Parked,
     has_to_wait,
     is_outdated,
     park,
@@ -125,7 +124,7 @@ def fetch(epoch: int, budget_ms: int = 5000) -> m.Fetch:
 
 
 def test_a_peer_is_asked_once_for_a_topology_that_several_requests_wait_for() -> None:
-    state, parked = SingleNode().state, Parked()
+    state, parked = SingleNode().state, []
     question = m.TopologyRequest(NAMES_LEVEL, "test")
     assert park(state, parked, PEER, fetch(2)) == [e.Send(PEER, question)]
     assert park(state, parked, PEER, fetch(2)) == []
@@ -139,15 +138,15 @@ def test_the_leader_is_asked_once_for_a_topology_that_clients_know() -> None:
     ring = ChangingRing(3)
     leader = ring.leader()
     state = next(member for member in ring.members if member is not leader).state
-    request, parked = get_request()._replace(version=state.ring.epoch + 1), Parked()
+    request, parked = get_request()._replace(version=state.ring.epoch + 1), []
     question = e.Send(leader.state.node_id, state.features.topology_request)
     assert park(state, parked, CLIENT, request) == [question]
     assert park(state, parked, bytes(len(CLIENT)), request) == []
-    assert park(leader.state, Parked(), CLIENT, request) == []
+    assert park(leader.state, [], CLIENT, request) == []
 
 
 def test_a_request_that_waits_for_the_local_disk_sends_nothing() -> None:
-    state, parked = state_of(settled_record(3)), Parked()
+    state, parked = state_of(settled_record(3)), []
     state.ring.stored_epoch = 0
     compare = CompareRoot(7, 1, 5, bytes(16))
     assert not has_to_wait(state, fetch(1))
@@ -168,7 +167,7 @@ def test_a_comparison_waits_for_the_latest_topology_on_the_disk() -> None:
 
 def test_a_request_waits_as_long_as_its_sender() -> None:
     lone = SingleNode()
-    state, parked = lone.state, Parked()
+    state, parked = lone.state, []
     report = m.CopyReport(0, 2, [1], [1])
     for message in (fetch(2, 500), fetch(2, 5000), report):
         park(state, parked, PEER, message)
@@ -180,7 +179,7 @@ def test_a_request_waits_as_long_as_its_sender() -> None:
 
 
 def test_so_many_wait_and_no_more() -> None:
-    state, parked = SingleNode().state, Parked()
+    state, parked = SingleNode().state, []
     for _ in range(PARKED_MAX + 5):
         park(state, parked, PEER, fetch(2))
     assert len(parked) == PARKED_MAX

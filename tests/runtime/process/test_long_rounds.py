@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import signal
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from contextvars import ContextVar
@@ -33,8 +32,6 @@ owner = ContextVar("owner", default="nobody")
 @pytest.fixture(params=["asyncio", "eager", "uvloop", "uvloop eager", "anyio"])
 def run(request):
     """Runs a coroutine function on each kind of loop, whose callbacks must not fail."""
-    if "eager" in request.param and sys.version_info < (3, 12):
-        pytest.skip("needs the eager tasks of Python 3.12")
     new_loop = pytest.importorskip("uvloop").new_event_loop if "uvloop" in request.param else None
     failures = []
 

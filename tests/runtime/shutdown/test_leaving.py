@@ -222,7 +222,7 @@ atexit.register(runner.close)
 
 @pytest.mark.slow
 def test_a_process_that_exits_takes_the_member_over_and_leaves(first, tmp_path):
-    """Python 3.12 refused the threads of the member, so its data was not handed over."""
+    """The member has to start its threads after the main thread has ended."""
     [address] = free_addresses(1)
     url = f"dynamokv://{tmp_path}/host?address={address}&seeds={first.address}&n=1&leave_on_exit=on"
     command = [sys.executable, "-c", TAKEOVER_AT_EXIT, url]

@@ -208,7 +208,7 @@ SCRIPTS = {
 }  # fmt: skip
 
 
-# From Python 3.12 on, every fork beside a thread is warned of.
+# Every fork beside a thread is warned of.
 QUIET = ("-W", "ignore::DeprecationWarning")
 
 

@@ -262,7 +262,7 @@ def test_also_when_the_loop_is_gone() -> None:
 
 @pytest.mark.asyncio
 async def test_without_threads_a_job_runs_here(monkeypatch: pytest.MonkeyPatch) -> None:
-    """From Python 3.12 on, an interpreter that shuts down starts no more of them."""
+    """An interpreter that shuts down starts no more of them."""
 
     def refuse(self: threading.Thread) -> None:
         raise RuntimeError("can't create new thread at interpreter shutdown")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row, Staged
@@ -24,8 +24,6 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-
-T = TypeVar("T")
 
 
 class Noted:
@@ -151,7 +149,7 @@ def kept(process: Process, key: bytes, look: Callable[..., bytes | None] = store
     return joined
 
 
-def looked(process: Process, look: Callable[[], T | None]) -> T | None:
+def looked[T](process: Process, look: Callable[[], T | None]) -> T | None:
     """What a look at its store sees; ``None`` where it is damaged."""
     if isinstance(process.machine.disk, MemoryDisk):
         return look()

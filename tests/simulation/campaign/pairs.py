@@ -6,11 +6,11 @@ A change of ``n`` stands in the place of an application, and counts once a recor
 
 from collections.abc import Collection, Iterable
 from itertools import product
-from typing import Final, TypeAlias
+from typing import Final
 
 from tests.simulation.campaign.outcome import Outcome
 
-Pair: TypeAlias = tuple[str, str]
+type Pair = tuple[str, str]
 
 CHANGES_OF_N: Final = ("n raised", "n lowered")
 

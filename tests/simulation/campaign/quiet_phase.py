@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from dynamokv.protocol.membership.failure_detector.reachability import FULL_SECONDS
 from dynamokv.records.keys import name_of
@@ -46,7 +46,7 @@ FRAMES_MAX: Final = 3
 others in it and answers as many, wherever they are, and may ask all of them for a round of
 collecting; clients have most of this to spare."""
 
-Failed: TypeAlias = Callable[[bytes, str], None]
+type Failed = Callable[[bytes, str], None]
 
 
 class QuietPhase:

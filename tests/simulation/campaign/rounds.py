@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import product
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
@@ -19,7 +19,7 @@ from tests.support.links import cut_one_way
 if TYPE_CHECKING:
     from tests.simulation.campaign.application import Application
 
-Script: TypeAlias = Generator[float, None, Any]
+type Script = Generator[float, None, Any]
 """Yields the seconds for which it waits."""
 
 LOOK_SECONDS: Final = 0.05

@@ -18,7 +18,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import count
 from random import Random
-from typing import TypeAlias
 from unittest.mock import patch
 
 from dynamokv import limits
@@ -64,7 +63,7 @@ from tests.simulation.shared_commits import shared_commits_counted
 from tests.support.deadlines import assert_deadlines_reported
 from tests.support.fingerprint import Fingerprint
 
-Watcher: TypeAlias = Callable[[Process, Event | None, list[Effect]], None]
+type Watcher = Callable[[Process, Event | None, list[Effect]], None]
 
 SLICE_SECONDS = 0.25
 """The chaos ends at the first finding, looked for this often: what follows one is noise."""

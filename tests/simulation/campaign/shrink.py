@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import fields, replace
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from tests.simulation.campaign.findings import Finding
 from tests.simulation.campaign.plan import Plan
 
 ATTEMPTS_MAX: Final = 120
 
-Change: TypeAlias = Callable[[Plan], Plan]
+type Change = Callable[[Plan], Plan]
 
 _PLAIN: Final = Plan(seed=0, clients=0, hot_keys=1, cold_keys=0)
 """As by default, or less where less is easier to read."""

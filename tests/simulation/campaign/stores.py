@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TypeVar
 
 from dynamokv.cli import rescue
 from dynamokv.errors import StorageError
@@ -17,8 +16,6 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.inspection import looked
-
-T = TypeVar("T")
 
 
 def copy_in(at: bytes, value: bytes | None) -> tuple[bytes, bytes]:
@@ -69,7 +66,7 @@ class Store:
         found = self._look(lambda engine: [*rescue._copies_in(engine)]) or []
         return [record for its, record in found if its == key]
 
-    def _look(self, look: Callable[[StorageEngine], T]) -> T | None:
+    def _look[T](self, look: Callable[[StorageEngine], T]) -> T | None:
         process = self.process
         if process.alive:
             return looked(process, lambda: look(process.engine))

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import count
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pydantic import ValidationError
 
@@ -31,8 +31,6 @@ from tests.simulation.catalogs.classes import (
 from tests.simulation.catalogs.ledger import UNIQUE, Ledger
 from tests.simulation.catalogs.run import QUERY_SECONDS, Finding
 from tests.simulation.catalogs.storms import Storms
-
-T = TypeVar("T")
 
 BUCKET: Final = "devices"
 KEYS: Final = tuple(f"device-{it}" for it in range(8))
@@ -127,7 +125,7 @@ class Application:
         for text in findings:
             raise Finding(text)
 
-    def persist(self, call: Callable[[], T], caller: Worker | None = None) -> T:
+    def persist[T](self, call: Callable[[], T], caller: Worker | None = None) -> T:
         """Make a call until the ring answers it. That of a ``caller`` may meet a storm."""
         self.storms.end()
         if caller and self._random.random() < self.storm_share:

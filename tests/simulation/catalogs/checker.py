@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
-Item: TypeAlias = dict[str, str]
-Items: TypeAlias = Mapping[str, Item]
+type Item = dict[str, str]
+type Items = Mapping[str, Item]
 
 UNIQUE: Final = ("email", "nick")
 """The names of unique indexes. Each index finds an item by the field of its own name."""

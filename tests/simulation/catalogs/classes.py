@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cache, partial
-from typing import Annotated, Any, Final, NamedTuple, TypeAlias
+from typing import Annotated, Any, Final, NamedTuple
 from uuid import UUID
 
 from pydantic import (
@@ -22,7 +22,7 @@ from pydantic import (
     model_serializer,
 )
 
-Facts: TypeAlias = dict[str, Any]
+type Facts = dict[str, Any]
 
 REQUIRED: Final = ...
 
@@ -65,7 +65,7 @@ class Form(NamedTuple):
         return self._replace(kind=UUID if self.kind is str else str)
 
 
-Forms: TypeAlias = tuple[Form, ...]
+type Forms = tuple[Form, ...]
 
 FORMS: Final[dict[type, Forms]] = {}
 """Those of each class."""

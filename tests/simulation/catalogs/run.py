@@ -413,7 +413,7 @@ class CatalogRun:
                 self._may_interrupt = False
                 self._note("operators that died")
                 self._traffic()
-            except (UsageError, IndexNotReady, UniqueViolation):
+            except UsageError, IndexNotReady, UniqueViolation:
                 if losses == self.happened["losses within a step"]:
                     raise
                 break

@@ -21,6 +21,10 @@ from pkgutil import resolve_name
 from types import CodeType, FunctionType
 
 
+def _inner_code(code: CodeType) -> list[CodeType]:
+    return [part for part in code.co_consts if isinstance(part, CodeType)]
+
+
 class Misfit(Exception):
     """A mutant does not fit the product as it is now."""
 
@@ -69,7 +73,9 @@ class Edit:
         ast.increment_lineno(tree, first_line - 1)
         flags = __future__.annotations.compiler_flag
         module = compile(tree, function.__code__.co_filename, "exec", flags, dont_inherit=True)
-        found = [part for part in module.co_consts if isinstance(part, CodeType)]
+        found = _inner_code(module)
+        if function.__type_params__:  # they have a scope of their own, around the function
+            found = [code for scope in found for code in _inner_code(scope)]
         named = [code for code in found if code.co_name == function.__name__]
         if len(named) != 1 or named[0].co_freevars != function.__code__.co_freevars:
             raise Misfit(f"{function.__qualname__} does not stand alone")

@@ -234,7 +234,7 @@ class Visitors:
         token = dated_token(scope.clock.wall_ms(), next(self._numbers).to_bytes(UNIQUE_BYTES))
         try:
             result = yield from with_token(call, token)
-        except (Unavailable, Overloaded):
+        except Unavailable, Overloaded:
             history.remove(entry)
             raise
         ended = entry._replace(end_ns=self._cluster.now_ns, told=entry.told or result)

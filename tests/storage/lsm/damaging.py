@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.errors import DynamoKVError, StorageError
 from dynamokv.testing.disk import SimulatedDisk
@@ -207,7 +207,7 @@ class Damage:
         return f"{self.path} {self.what}"
 
 
-DamageKind: TypeAlias = Callable[[SimulatedDisk], Iterator[Damage]]
+type DamageKind = Callable[[SimulatedDisk], Iterator[Damage]]
 
 
 def flips(store: SimulatedDisk, every: int = 1) -> Iterator[Damage]:

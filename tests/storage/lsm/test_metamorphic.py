@@ -12,7 +12,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import pytest
 
@@ -32,7 +32,7 @@ OPTION_SETS: Final = 3
 
 END: Final = b"\xff" * 40
 
-Operation: TypeAlias = tuple[str, Any]
+type Operation = tuple[str, Any]
 
 
 def random_options(rng: random.Random) -> LSMOptions:

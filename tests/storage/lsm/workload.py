@@ -20,7 +20,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 from zlib import crc32
 
 from dynamokv.errors import CorruptionError, DiskFull, StorageError
@@ -33,8 +33,8 @@ END: Final = b"\xff" * 100
 SUBSETS_MAX: Final = 12
 """So many doubtful batches are tried in all selections; with more, each key is looked at alone."""
 
-Rows: TypeAlias = dict[bytes, bytes]
-OpenStore: TypeAlias = Callable[[SimulatedDisk, Path], StorageEngine]
+type Rows = dict[bytes, bytes]
+type OpenStore = Callable[[SimulatedDisk, Path], StorageEngine]
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class Reopen:
     """Close, and open again."""
 
 
-Step: TypeAlias = Apply | Flush | Look | Checkpoint | Reopen
+type Step = Apply | Flush | Look | Checkpoint | Reopen
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,15 +9,13 @@ from __future__ import annotations
 import copy
 import weakref
 from collections.abc import Callable
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.drivers import Future, Until
 from dynamokv.api.plumbing.handles import BaseStore, Handle
 from dynamokv.api.plumbing.sessions.scheduler import Action, Scheduler
 from dynamokv.errors import ClosedError, DynamoKVError
-
-T = TypeVar("T")
 
 
 class Intake(Protocol):
@@ -103,7 +101,7 @@ def _close_unless_inherited(intake: Intake) -> None:
         intake.close()
 
 
-class BlockingReceiver(BaseReceiver, Generic[T]):
+class BlockingReceiver[T](BaseReceiver):
     """A receiver for ``for`` and ``with``."""
 
     def get(self) -> T:
@@ -130,7 +128,7 @@ class BlockingReceiver(BaseReceiver, Generic[T]):
         self.close()
 
 
-class AsyncReceiver(BaseReceiver, Generic[T]):
+class AsyncReceiver[T](BaseReceiver):
     """A receiver for ``async for`` and ``async with``."""
 
     async def get(self) -> T:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import abc
 from collections.abc import Callable, Coroutine
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from dynamokv.api.plumbing.sessions.lifecycle import ConnectionState
 from dynamokv.api.plumbing.sessions.scheduler import Scheduler
@@ -25,8 +25,6 @@ from dynamokv.errors import UsageError
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.reports.owners import RunningProcess
-
-T = TypeVar("T")
 
 
 class Stoppable(Protocol):
@@ -149,7 +147,7 @@ class Access(abc.ABC):
         """Raise unless this thread may block until the handle's event loop answers."""
         raise UsageError("only asyncio handles have a blocking view")
 
-    def await_on_loop(
+    def await_on_loop[T](
         self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
     ) -> T:
         """Run a coroutine function of the handle, and block until it returns. Raises

@@ -15,7 +15,7 @@ import math
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynamokv.errors import ClosedError, UsageError
 from dynamokv.runtime.threads.greenlets import is_beside
@@ -24,8 +24,6 @@ from dynamokv.util import forks
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.real_time import monotonic
 from dynamokv.util.threads import check_may_wait
-
-T = TypeVar("T")
 
 CHECK_SECONDS: Final = 0.1
 """A waiting thread notices within this time that the loop has stopped."""
@@ -106,7 +104,7 @@ class ApplicationLoop:
                 if monotonic() >= deadline:
                     raise
 
-    def run(self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None) -> T:
+    def run[T](self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None) -> T:
         """Run a coroutine function on the loop, and ``wait`` for it. If the wait is interrupted,
         the coroutine continues."""
         check_may_wait()  # raises on a thread of this library, which would deadlock

@@ -34,7 +34,7 @@ import contextlib
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from dynamokv.api.plumbing.calls import Copies
 from dynamokv.api.plumbing.sessions.access import Access
@@ -69,7 +69,6 @@ from dynamokv.util.threads import check_may_wait
 if TYPE_CHECKING:  # a client does not load the store
     from dynamokv.runtime.process.member import MemberRuntime
 
-T = TypeVar("T")
 
 HITS_IN_A_ROW: Final = 32
 """After this many reads of the read table, a task or a greenlet lets the others run. One of them
@@ -579,7 +578,7 @@ class RingConnection(Access):
             loop.run(self.open, None)
         return loop
 
-    def await_on_loop(
+    def await_on_loop[T](
         self, function: Callable[[], Coroutine[Any, Any, T]], seconds: float | None
     ) -> T:
         """Run a coroutine function on the application's loop, and block until it returns."""
@@ -602,12 +601,12 @@ class RingConnection(Access):
         """``manage`` for a task."""
         return await manage(self.here(), *change, **options)
 
-    def view(self, function: Callable[..., T], *arguments: Any) -> T:
+    def view[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function with the runtime on its loop, and wait for the result. This is for
         reports such as ``status``, and has nothing to do with ``kv.blocking``."""
         return self._view(function, self.running(), *arguments)
 
-    def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:
+    def view_join[T](self, function: Callable[..., T], *arguments: Any) -> T | None:
         """Like ``view``, but the function gets ``lifecycle`` in place of the runtime. Returns None
         unless the member is still joining, or has failed to join."""
 
@@ -616,7 +615,7 @@ class RingConnection(Access):
 
         return None if self.joining is None else self._view(view)
 
-    def _view(self, function: Callable[..., T], *arguments: Any) -> T:
+    def _view[T](self, function: Callable[..., T], *arguments: Any) -> T:
         if self.thread is None:  # an asyncio handle, whose callers are on the loop
             return Context().run(function, *arguments)
         try:
@@ -625,7 +624,7 @@ class RingConnection(Access):
             raise_interrupt(error)
             raise ReadFailed(1, 0, (), STUCK) from None
 
-    def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
+    def run[T](self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine function with the runtime on its loop, and wait for the result."""
         runtime = self.running()
         thread = self.thread

@@ -10,7 +10,7 @@ call on. Methods that must not open anything test ``opened`` first, or look at t
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 from dynamokv.api.plumbing.sessions.access import Access, Stoppable
@@ -23,8 +23,6 @@ from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.thread import CLOSED, LoopThread
 from dynamokv.util.interrupts import ignoring
-
-T = TypeVar("T")
 
 
 class LazySession(Access):
@@ -119,13 +117,13 @@ class LazySession(Access):
         # If ``choose`` finds the handle closed, the error says whether a write may have applied.
         return before_sending(messages, self.policy.choose).call_all(messages)
 
-    def view(self, function: Callable[..., T], *arguments: Any) -> T:
+    def view[T](self, function: Callable[..., T], *arguments: Any) -> T:
         return self.policy.choose().view(function, *arguments)
 
-    def view_join(self, function: Callable[..., T], *arguments: Any) -> T | None:
+    def view_join[T](self, function: Callable[..., T], *arguments: Any) -> T | None:
         return self.policy.choose().view_join(function, *arguments)
 
-    def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
+    def run[T](self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
         return self.policy.choose().run(function)
 
     def manage(self, *change: Any, **options: Any) -> dict[str, Any]:

@@ -21,7 +21,7 @@ import math
 from collections.abc import Callable
 from contextvars import Context
 from functools import partial
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from dynamokv.api.plumbing.calls import Call
 from dynamokv.api.plumbing.sessions.application_loop import ApplicationLoop, running_loop
@@ -37,7 +37,7 @@ from dynamokv.util.logs import get_logger
 from dynamokv.util.threads import CallbackThread, on_own_thread
 from dynamokv.wire import messages as m
 
-Action: TypeAlias = Callable[[], None]
+type Action = Callable[[], None]
 
 log = get_logger("dynamokv.locks")
 

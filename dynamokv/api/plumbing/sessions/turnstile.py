@@ -19,9 +19,8 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from itertools import takewhile
-from typing import TypeAlias
 
-_Line: TypeAlias = OrderedDict[asyncio.Future[None], bool]
+type _Line = OrderedDict[asyncio.Future[None], bool]
 """One entry for each task: the future that wakes it, and whether it has finished awaiting the
 opening."""
 

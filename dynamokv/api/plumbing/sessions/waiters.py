@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterable
 from contextvars import Context
 from functools import partial
 from itertools import compress
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from dynamokv.api.plumbing.replies import error_without_answer
 from dynamokv.api.plumbing.sessions.application_loop import ApplicationLoop, LoopStopped
@@ -44,8 +44,6 @@ from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.real_time import monotonic
 from dynamokv.wire.messages import Failed
 from dynamokv.wire.schema import is_repeated_write, is_write
-
-T = TypeVar("T")
 
 ANSWER_GRACE_SECONDS = 2.0
 """The loop answers every request by its deadline. A waiting thread allows this much more, and
@@ -203,7 +201,7 @@ async def suspend_task(
                 runtime.observer.note_slow(messages, began)
 
 
-def before_sending(messages: list[Any], get: Callable[[], T]) -> T:
+def before_sending[T](messages: list[Any], get: Callable[[], T]) -> T:
     """Call ``get`` for requests that are not submitted yet. If it finds the handle closed, the
     error says whether an earlier attempt of these requests may have been applied."""
     try:

@@ -80,7 +80,7 @@ class WaitingTasks:
         return not self.is_full
 
     @types.coroutine
-    def let_others_run(self) -> Generator[None, None, None]:
+    def let_others_run(self) -> Generator[None]:
         """``asyncio.sleep(0)`` for a read from local memory, unless too many tasks wait already."""
         if self.count >= WATCHED_FROM and not self.admits():
             yield from self.before_refusal()
@@ -92,7 +92,7 @@ class WaitingTasks:
             self.count -= 1
 
     @types.coroutine
-    def before_refusal(self) -> Generator[None, None, None]:
+    def before_refusal(self) -> Generator[None]:
         """Let the loop run if this task is refused again and again. A task that retries without a
         pause would otherwise keep the waiting ones from ever ending."""
         task = asyncio.current_task()

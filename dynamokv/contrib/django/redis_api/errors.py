@@ -11,12 +11,10 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, wraps
-from typing import Any, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, cast
 
 from dynamokv.contrib.django.locks import LockError, LockNotOwnedError
 from dynamokv.errors import ConfigError, DynamoKVError, UsageError
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class WrongType(UsageError):
@@ -55,7 +53,7 @@ def no_client() -> NoReturn:
     )
 
 
-def command(method: F) -> F:
+def command[F: Callable[..., Any]](method: F) -> F:
     """Lets a method take ``client=None``, and raise errors that are also those of redis-py."""
 
     @wraps(method)

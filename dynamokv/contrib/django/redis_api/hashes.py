@@ -8,20 +8,20 @@ method take ``client=None``, and raise errors that are also those of redis-py.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import wraps
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from dynamokv.api.plumbing.tracing import traced
-from dynamokv.contrib.django.redis_api.errors import F, command
+from dynamokv.contrib.django.redis_api.errors import command
 from dynamokv.contrib.django.redis_api.members import HASH
 from dynamokv.contrib.django.redis_api.stored import CollectionCache, at_least_one
 from dynamokv.errors import UsageError
 
-HashField: TypeAlias = str | bytes | int | float
+type HashField = str | bytes | int | float
 
 
-def _with_names_of_version_6(method: F) -> F:
+def _with_names_of_version_6[F: Callable[..., Any]](method: F) -> F:
     """Also accept the keywords of django-redis 6, which calls the hash ``name``, and its field
     ``key``. Only calls that would be invalid in version 7 are rewritten."""
 

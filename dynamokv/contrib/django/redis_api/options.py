@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from enum import Enum
-from inspect import signature
 from typing import Any, Final
 
 from django.conf import settings
@@ -12,7 +11,7 @@ from django.core.cache.backends.redis import RedisSerializer
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
-from dynamokv.api.cached.parameters import UNEVALUATED
+from dynamokv.api.cached.parameters import signature_of
 from dynamokv.api.large.encoding import by_pickle
 from dynamokv.contrib.django.cache import _Encoding
 from dynamokv.contrib.django.redis_api.errors import wrong_type
@@ -89,9 +88,7 @@ def _serializer(chosen: Any, options: dict[str, Any]) -> Any:
         return RedisSerializer(PICKLE_PROTOCOL)
     with ignoring(ImportError):
         chosen = import_string(chosen) if isinstance(chosen, str) else chosen
-    # ``UNEVALUATED`` keeps ``signature`` from evaluating annotations, which may name undefined
-    # types.
-    if isinstance(chosen, type) and "options" in signature(chosen, **UNEVALUATED).parameters:
+    if isinstance(chosen, type) and "options" in signature_of(chosen).parameters:
         return chosen(options=options)
     return chosen
 

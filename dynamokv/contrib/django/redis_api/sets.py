@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from dynamokv.api.for_adapters.internals import Internals
 from dynamokv.api.large.updates import change_entry
@@ -37,9 +37,7 @@ from dynamokv.contrib.django.redis_api.stored import (
 from dynamokv.errors import DynamoKVError
 from dynamokv.util.interrupts import ignoring
 
-T = TypeVar("T")
-
-Combine: TypeAlias = Callable[..., set[Any]]
+type Combine = Callable[..., set[Any]]
 
 CLAIM_BYTES: Final = 8
 CLAIM_SECONDS: Final = 10.0
@@ -231,7 +229,7 @@ class SetMethods(CollectionCache):
         """Replace ``destination`` by the result of ``sunion``. Returns its size."""
         return self._store("sunionstore", set.union, self._key(destination, version), keys, version)
 
-    def _take(self, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
+    def _take[T](self, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
         """Like ``_change``, for an edit that removes or claims members. If the edit touches a
         member that an ``smove`` has claimed, its result is not stored. The edit is tried again
         until that claim has ended, or has been in the way for ``CLAIM_SECONDS``."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from dynamokv.api.plumbing.tracing import traced
 from dynamokv.contrib.django.redis_api.errors import command
@@ -24,9 +24,9 @@ from dynamokv.contrib.django.redis_api.stored import (
 from dynamokv.errors import UsageError, repr_of
 from dynamokv.util.interrupts import ignoring
 
-Scored: TypeAlias = list[tuple[Any, float]]
-Cast: TypeAlias = Callable[[Any], Any]
-Bound: TypeAlias = float | str
+type Scored = list[tuple[Any, float]]
+type Cast = Callable[[Any], Any]
+type Bound = float | str
 """A bound of a range of scores: a number, ``"-inf"`` or ``"+inf"``. A leading ``(``, as in
 ``"(5"``, excludes the bound itself from the range."""
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
 from dynamokv.api.serializers.values import Unencoded
@@ -29,9 +29,7 @@ from dynamokv.contrib.django.redis_api.options import RedisEncoding
 from dynamokv.errors import UsageError, ValueTooLarge, repr_of
 from dynamokv.util.interrupts import ignoring
 
-T = TypeVar("T")
-
-Members: TypeAlias = dict[Any, Any]
+type Members = dict[Any, Any]
 """A hash maps each field to its value, and a sorted set each member to its score. A set maps each
 member to None, or to the token of an ``smove`` that is moving it to another set."""
 
@@ -87,7 +85,9 @@ class CollectionCache(DynamoCache):
     def _members(self, kind: str, key: str, version: int | None) -> Members:
         return self._unpacked(kind, self._bucket.look_up(self._key(key, version), NO_VALUE))
 
-    def _change(self, kind: str, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
+    def _change[T](
+        self, kind: str, key: str, version: int | None, edit: Callable[[Members], T]
+    ) -> T:
         """Let ``edit`` change the dict of members in place, store the changed dict, and return the
         result of ``edit``. If another write came first, ``edit`` runs again."""
 

@@ -7,9 +7,7 @@ A slow process with a lease or loan delays the writes of others. ``StallBudget``
 from __future__ import annotations
 
 from math import inf
-from typing import Final, TypeVar
-
-Key = TypeVar("Key")
+from typing import Final
 
 HALF_LIFE_SECONDS: Final = 45.0
 """The backoff's half-life. The length on which a next pause builds halves in this time."""
@@ -37,7 +35,7 @@ class StallBudget:
         self.stalls_counted_at = now
 
 
-class Pauses(dict[Key, tuple[float, float]]):
+class Pauses[Key](dict[Key, tuple[float, float]]):
     """Maps the id of a process to the end of its pause, and the pause's length in seconds.
 
     The length doubles with each pause, and shrinks again as time passes without a pause. Tests pass

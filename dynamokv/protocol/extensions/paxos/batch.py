@@ -191,7 +191,7 @@ class AtomicBatchOp(PaxosRound):
                 continue
             try:
                 outcome, proposal = self._updater.apply(key, record, register, call, ballot)
-            except (ValueError, Uncertain):
+            except ValueError, Uncertain:
                 self.outcomes.append(ALONE)
                 continue
             if proposal:  # the record with the change; empty if the call makes none

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import abc
 from math import ceil, inf
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.ports import Clock
@@ -30,9 +30,6 @@ from dynamokv.protocol.base.effects import Effect, Origin, answer
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.polls import News, Poll
-
-T = TypeVar("T")
-"""The *subject* of a subscription: what its kind keeps for it, such as a row key."""
 
 SESSIONS_MAX: Final = 10_000
 """The most sessions of one kind at one member. A process needs one session, for all its
@@ -56,14 +53,14 @@ in one step.
 UNKNOWN_SESSION: Final = "this member does not know the session: begin a new one"
 
 
-class PollSession(Generic[T]):
+class PollSession[T]:
     """The subscriptions of one subscriber.
 
     Attributes:
         key: the subscriber's link, and its id for the session.
         number: the number of the last poll.
         version: the ring's version, as the subscriber knew it when the session began.
-        subjects: what each handle is subscribed to.
+        subjects: what each handle is subscribed to, such as a row key.
         changed: the handles that have news, oldest first.
         hold: seconds for which its polls may wait.
         waiting: the origin of the poll that waits, if any.
@@ -103,7 +100,7 @@ class Contents(NamedTuple):
     behind: list[int]
 
 
-class PollSessions(abc.ABC, Generic[T]):
+class PollSessions[T](abc.ABC):
     """The sessions of one kind at this member. A subclass supplies the news.
 
     Attributes:

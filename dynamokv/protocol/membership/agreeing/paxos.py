@@ -33,7 +33,6 @@ different times before they try again.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeAlias
 
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -51,7 +50,7 @@ class Chosen(NamedTuple):
     value: bytes
 
 
-Outcome: TypeAlias = Chosen | votes.Outvoted | votes.Superseded
+type Outcome = Chosen | votes.Outvoted | votes.Superseded
 
 
 class AcceptorState(NamedTuple):

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from functools import cached_property
 from itertools import chain
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.errors import recover_advice
 from dynamokv.protocol.membership.agreeing.move_rate import begun
@@ -50,7 +50,7 @@ _WRONG_CLOCK: Final = (
     "the hosts"
 )
 
-_ByRole: TypeAlias = defaultdict[tuple[NodeId, bool], set[NodeId]]
+type _ByRole = defaultdict[tuple[NodeId, bool], set[NodeId]]
 """Maps (member, whether it gives partitions rather than takes them) to a set of members on which
 its moves depend.
 """

@@ -54,7 +54,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import Any, TypeAlias
+from typing import Any
 
 from dynamokv.ports import Rng
 from dynamokv.protocol.membership.failure_detector.gossip import Incarnation, updates_of
@@ -77,7 +77,7 @@ from dynamokv.types import NodeId
 from dynamokv.util.beats import next_beat
 from dynamokv.wire.messages.probes import LivenessMessage, Probe, ProbeAck, ProbeFor, ProbeNack
 
-Outgoing: TypeAlias = list[tuple[NodeId, LivenessMessage]]
+type Outgoing = list[tuple[NodeId, LivenessMessage]]
 
 
 class FailureDetector:

@@ -25,7 +25,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from heapq import nsmallest
-from typing import TypeAlias
 
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -76,7 +75,7 @@ class Update(NamedTuple):
         return self.boot_ms, self.counter, self.state
 
 
-Columns: TypeAlias = tuple[list[bytes], list[int], list[int], list[int], list[int], list[bytes]]
+type Columns = tuple[list[bytes], list[int], list[int], list[int], list[int], list[bytes]]
 """Updates as they travel: one list for each field of ``Update``."""
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from math import inf
-from typing import TypeVar
 
 from dynamokv.ports import Rng
 from dynamokv.types import NodeId
@@ -59,10 +58,7 @@ class IndirectProbe:
         self.deadline = deadline
 
 
-ProbeT = TypeVar("ProbeT", OwnProbe, IndirectProbe)
-
-
-class ProbeTable(dict[int, ProbeT]):
+class ProbeTable[ProbeT: (OwnProbe, IndirectProbe)](dict[int, ProbeT]):
     """The outstanding probes, by id."""
 
     def expired(self, now: float) -> list[int]:

@@ -133,7 +133,7 @@ class Profile:
             # ``attempt`` raises ``WouldBlock`` instead of waiting for the disk.
             found = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)
             return any(found) or not self.state.hints.is_empty
-        except (StorageError, WouldBlock):  # the ranges reach the disk only after a write
+        except StorageError, WouldBlock:  # the ranges reach the disk only after a write
             return True
 
     def of_other_ring(self, address: str, cluster: str) -> Introduction:

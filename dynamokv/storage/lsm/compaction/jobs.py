@@ -9,13 +9,13 @@ A *stream* moves a partition between members in *blocks* of rows: ``Export`` rea
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.storage.lsm.options import Compression, LazyOptions, LSMOptions
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.wire.messages.blocks import Block, BlockSummary
 
-Runs: TypeAlias = tuple[tuple[TableMeta, ...], ...]
+Runs = tuple[tuple[TableMeta, ...], ...]
 """Sorted runs, newest first. The tables of a run are ordered and do not overlap."""
 
 
@@ -120,7 +120,7 @@ class Purge:
     its key."""
 
 
-Job: TypeAlias = Flush | Merge | Scrub | Salvage | Export | Ingest | Purge
+Job = Flush | Merge | Scrub | Salvage | Export | Ingest | Purge
 
 INGESTED: Final = 0
 """The sequence of an ingested table. Its rows come from no batch of writes, so it gets a number
@@ -206,4 +206,4 @@ class JobFailed:
     """A sync failed: it is unknown what is on this disk, and the store must stop."""
 
 
-Outcome: TypeAlias = Built | Damaged | JobFailed
+Outcome = Built | Damaged | JobFailed

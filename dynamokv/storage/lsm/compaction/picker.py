@@ -50,7 +50,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, takewhile
 from math import inf
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.storage.lsm.compaction.jobs import INGESTED, Merge
 from dynamokv.storage.lsm.options import Compaction, LazyOptions, LSMOptions
@@ -75,7 +75,7 @@ BACKLOG_SHARE: Final = 3 / 4
 tables of level 1 that overlap the chosen tables have to fit into the rest. A smaller share would
 rewrite level 1 too often, and a larger one would rewrite level 2 too often."""
 
-Tables: TypeAlias = tuple[TableMeta, ...]
+Tables = tuple[TableMeta, ...]
 
 
 def step_bytes(options: LSMOptions) -> int:

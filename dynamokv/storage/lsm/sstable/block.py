@@ -21,7 +21,7 @@ from functools import cache
 from itertools import accumulate
 from struct import Struct
 from struct import error as StructError
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import Row
@@ -37,7 +37,7 @@ MISSING: Final = Missing.MISSING
 """The key is not in this table, but an older table may hold it. A result of ``None``, in contrast,
 means that this table has a deletion marker for the key."""
 
-Found: TypeAlias = bytes | Literal[Missing.MISSING] | None
+type Found = bytes | Literal[Missing.MISSING] | None
 
 ROW_BYTES: Final = 5
 """Size of a row besides its key and its value: a tag and two offsets."""

@@ -290,7 +290,8 @@ def decode_properties(payload: bytes) -> Properties:
     try:
         fields = cbor2.loads(payload)
         known = {name: fields[name] for name in _PROPERTIES}
-        properties = Properties(**known | {"inputs": tuple(known["inputs"])})
+        known["inputs"] = tuple(known["inputs"])
+        properties = Properties(**known)
     except (cbor2.CBORError, LookupError, TypeError, ValueError) as error:
         raise CorruptionError(f"cannot decode the SSTable properties: {error}") from error
     return properties

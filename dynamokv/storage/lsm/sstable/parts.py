@@ -28,7 +28,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from math import isqrt
 from struct import Struct
-from typing import Final, TypeAlias
+from typing import Final
 
 from xxhash import xxh3_64_digest
 
@@ -78,7 +78,7 @@ _WORD_BYTES: Final = 8
 _ENDS_WITH_LAST_KEY: Final = (PieceKind.INDEX, PieceKind.TOP_INDEX)
 _TOP_INDEX = PieceKind.TOP_INDEX
 _INDEX_PART = PieceKind.INDEX_PART
-_Block: TypeAlias = tuple[int, int, bytes]
+type _Block = tuple[int, int, bytes]
 """Start, end and last key of a block."""
 _word_at = Struct(">Q").unpack_from
 

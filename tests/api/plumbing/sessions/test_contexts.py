@@ -126,7 +126,7 @@ def test_records_of_the_ring_have_no_request(caplog, monkeypatch):
 
 
 def test_a_thread_of_the_library_inherits_no_context(monkeypatch):
-    """From Python 3.14 on, ``Thread.start`` may copy the context in which it is called."""
+    """``Thread.start`` may copy the context in which it is called."""
 
     def start_as_with_inheritance(thread):
         seen.append(current.get())

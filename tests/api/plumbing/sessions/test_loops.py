@@ -83,7 +83,7 @@ async def caller(kv: AsyncStore, seed: int, calls: int, tally: Tally) -> None:
             task.cancel()
         try:
             await task
-        except (asyncio.CancelledError, TimeoutError):
+        except asyncio.CancelledError, TimeoutError:
             tally.given_up += 1
 
 

@@ -212,7 +212,7 @@ class KeyKindUsers(Application):
             yield
         except Indeterminate:
             pass
-        except (QuorumError, Overloaded):
+        except QuorumError, Overloaded:
             call.ending, call.ended = Ending.REFUSED, self._now()
         else:
             call.ending, call.ended = Ending.ACKNOWLEDGED, self._now()

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv import errors
 from dynamokv.config import NodeConfig
@@ -28,7 +28,7 @@ from tests.simulation.campaign.tasks import TaskSession, pause
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
 
-Job: TypeAlias = Callable[[Any], Awaitable[object]]
+type Job = Callable[[Any], Awaitable[object]]
 """A coroutine function of an asyncio handle."""
 
 NOT_APPLIED: Final = (

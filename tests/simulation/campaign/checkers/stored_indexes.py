@@ -18,9 +18,9 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from itertools import combinations
 from math import inf
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
-Item: TypeAlias = dict[str, Any] | None
+type Item = dict[str, Any] | None
 """A value, or None for a missing key."""
 
 

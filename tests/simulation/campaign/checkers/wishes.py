@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.testing.simulation.process import Process
@@ -19,8 +19,8 @@ from dynamokv.types import NodeId
 
 N: Final = "n"
 
-Subject: TypeAlias = NodeId | str
-Wish: TypeAlias = MemberState | int
+type Subject = NodeId | str
+type Wish = MemberState | int
 
 
 @dataclass(eq=False)

@@ -188,7 +188,7 @@ class LeasedCopies:
         """Like ``_visible``, but it starts no read of the disk, and pins no row in memory."""
         try:
             return self._reader.cached(key) or b""
-        except (WouldBlock, StorageError):
+        except WouldBlock, StorageError:
             return None
 
     def durable(self, key: bytes, *, head: bool = False) -> bytes | None:

@@ -19,14 +19,12 @@ Rules:
 from __future__ import annotations
 
 from collections import deque
-from typing import Final, TypeVar
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.polls.sessions import PollSession, PollSessions, is_full
 from dynamokv.wire.messages.channels import GAP, is_message
-
-T = TypeVar("T")
 
 QUEUE_MESSAGES_MAX: Final = 10_000
 """The most messages that wait for one session: about a second of a busy publisher."""
@@ -62,7 +60,7 @@ class _SessionQueue:
         self.bytes = 0
 
 
-class QueuedSessions(PollSessions[T]):
+class QueuedSessions[T](PollSessions[T]):
     """Sessions that each have a queue. ``T`` is what a subclass keeps for a subscription."""
 
     def __init__(self, state: ProcessState) -> None:

@@ -32,13 +32,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache, reduce
 from math import inf
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.records import record as records
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 
-Groups: TypeAlias = tuple[tuple[NodeId, ...], ...]
+type Groups = tuple[tuple[NodeId, ...], ...]
 """The owners of a key. While its partition moves, the next owners are a second group."""
 
 CACHED_BYTES_MAX: Final = 32 * 1024
