@@ -185,6 +185,8 @@ def _present_read(done: m.GetDone) -> Message:
 
 # --- motives, which 0.9.0 sends as further states of a member -------------------------------------
 
+# A ``ChangeRequest`` asks to change a member's state, and its ``Motive`` says why or on which
+# condition. 0.9.0 has no such field, so each motive is sent as a state with a number of its own.
 _UP, _LEAVING = 0, 1
 
 _STATES: Final = {m.Motive.IF_SPARE: 100, m.Motive.STAY: 101, m.Motive.AGAIN: 102}
@@ -210,7 +212,7 @@ def _present_change(change: m.ChangeRequest) -> Message:
     return change
 
 
-# --- what 0.9.0 also reads in the present form, and so is only read -------------------------------
+# --- old forms that are received but never sent, because 0.9.0 understands the present ones -------
 
 _JOIN_WITHOUT_REGION, _USES = 15, 95
 """The retired tags of two messages of 0.9.0: a ``JoinRequest`` without a region, and a ``Reads``
@@ -224,6 +226,8 @@ _PLAN_WITHOUT_OPTIONS, _PLAN_IN_REGION = 4, 11
 def _check_uses(item: list[Any]) -> Message:
     """Convert the old form of ``Reads``, which has only the time since each key's last read. The
     number of reads is unknown, so one read is assumed for each key."""
+    # A *check* validates a decoded list, and makes a message of it. The two empty lists stand for
+    # the missing fields ``counts`` and ``spans_ms``.
     reads: Reads = CHECKS[TAG_OF[Reads]]([*item, [], []])
     return reads._replace(counts=[1] * len(reads.ages_ms), spans_ms=[0] * len(reads.ages_ms))
 

@@ -83,8 +83,10 @@ class OwnWrites:
     def _changes_value(self, request: AtomicRequest) -> bool:
         if request.action == WRITE:
             # An ``add`` of an existing key changes nothing, and nor does a delete of a missing one.
+            # An ``add`` expects the version 0, and a delete has no content.
             return request.expected != 0 if self._exists else bool(request.content)
         if request.action == HOLD:
+            # A transaction locks the key with an *intent*, whose ``new`` is the value to commit.
             intent = intent_in(request.content)
             return intent is not None and intent.new is not None
         return request.action == INCREMENT

@@ -73,9 +73,9 @@ class BaseStore(Handle):
         bucket = self._scope.bucket
         own = f"{bucket}.{name}" if name and isinstance(name, str) else bucket
         raise UsageError(
-            f"buckets do not nest, so the bucket {bucket!r} has no {method}(): use the member or "
-            f"client itself, also for an adapter, with a name of its own, as in "
-            f"kv.{method}({own!r}). What all buckets have shared under this name is "
+            f"buckets do not nest, so the bucket {bucket!r} has no {method}(). Call it on the "
+            f"member or client, as in kv.{method}({own!r}), and give adapters the member or client "
+            f"too. If an earlier release ran this nested call, its data is in "
             f"kv.{method}({name!r}); pass it the options of {bucket!r}"
         )
 

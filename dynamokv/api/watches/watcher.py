@@ -5,6 +5,10 @@ process's long poll reports the key's record after each change (``on_state``). A
 news to a caller: it may repeat what the caller has seen, or be older. So each state has a
 ``StateMark``, and a caller passes the mark of the last state that it has got.
 
+A ``Call`` is a generator that the scheduler runs. It yields a request to get the reply, or a number
+to sleep for that many seconds. A record comes with its *seal*, a checksum that the caller needs to
+write with the record's context.
+
 Rules:
     - The caller, not the watcher, remembers the last state that it has got, the *seen* state. So a
       call that is cancelled or interrupted loses nothing.
@@ -233,7 +237,8 @@ class Watcher(abc.ABC):
         return False
 
     def _until(self, expires_ms: int) -> float:
-        """Seconds until an expiry; a short pause if it is overdue."""
+        """Seconds until an expiry. If it is overdue, the pause before the next look, which grows
+        with the delay, up to one second."""
         if not expires_ms:
             return inf
         left = (expires_ms - self._scope.clock.wall_ms()) / 1000

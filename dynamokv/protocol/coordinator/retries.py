@@ -153,7 +153,7 @@ class Retries:
         self.waiting: dict[int, FailedCall] = {}
         self.due = inf
         self._state = state
-        self._closed_at = inf  # the last request id before ``close``
+        self._last_id_before_close = inf  # infinite until ``close``
         # When the present series of failing atomic writes began, and until when a further failure
         # counts as part of it.
         self._failing_since = self._failing_until = -inf
@@ -198,12 +198,13 @@ class Retries:
         turn = next_attempt(state, call.request, call.deadline, has_waited=ticket in deadlines)
         if not turn or ticket < BACKGROUND_TICKETS:
             return [Reply(ticket, failure)]
-        if self._closed_at < inf:
-            # This member is closing, so reply at once. On ``REPEAT``, a worker repeats its call at
-            # the next member. But a repetition (``again``) that began after the close comes from
-            # this very process. With another ``REPEAT``, it would return here for ever, so it gets
-            # the original failure.
-            is_own = call.id > self._closed_at and getattr(call.request, "again", False)
+        if self._last_id_before_close < inf:
+            # This member is closing, so reply at once. ``call.failure`` may have become ``REPEAT``
+            # above, on which a worker repeats its call at the next member. But if a repetition
+            # (``again``) reaches this member after the close, it comes from this very process.
+            # Another ``REPEAT`` would send it here again for ever, so it gets the original
+            # ``failure``.
+            is_own = call.id > self._last_id_before_close and getattr(call.request, "again", False)
             return [Reply(ticket, failure if is_own else call.failure)]
         if call.failure.code == m.FailedCode.REPEAT:
             turn = max(turn, min(self._backed_off(now), call.deadline - LAST_ATTEMPT_SECONDS))
@@ -246,13 +247,13 @@ class Retries:
     def close(self) -> list[Effect]:
         """Answer all waiting calls, and let no further call wait. Workers then take their calls to
         the next member that they share."""
-        self._closed_at = self._state.requests.last_id
+        self._last_id_before_close = self._state.requests.last_id
         return self.release(inf)
 
 
 def _is_repeatable(call: FailedCall) -> bool:
-    """Whether the call may have been applied, and a repetition would find that out. The cause
-    ``MAYBE_APPLIED`` says that a repetition could not tell either."""
+    """Whether the call's outcome is unknown (``INDETERMINATE``), and a repetition would find it
+    out. A failure with the cause ``MAYBE_APPLIED`` stays unknown however often it is repeated."""
     return (
         type(call.request) is m.AtomicRequest
         and call.failure.code == m.FailedCode.INDETERMINATE

@@ -27,9 +27,9 @@ from dynamokv.records.set_values import SET_HEADER
 from dynamokv.util.classes import NamedTuple
 
 SMALL_BYTES: Final = 256
-"""A value below this size takes less room than its tombstone. Removing it gains little until the
-tombstone is garbage-collected, and an expired value is collected just as early if no tombstone is
-written."""
+"""A value below this size takes less room than its tombstone. So replacing it by a tombstone
+frees nothing until the tombstone itself is removed, after a grace period. An expired value is
+removed after the same period, so it needs no tombstone at all."""
 
 
 class Candidate(NamedTuple):

@@ -140,8 +140,9 @@ class Lookahead:
         # a ``Send``, or returns a ``Write``. After a ``Write``, its answer arrives later, as the
         # outcome of the registered RPC.
         to_self = self._calls.send((prepare.id, state.node_id), state.node_id, prepare)
-        # If reading the key would wait for the disk, the message is sent after all: only the
-        # handler of a message can be repeated once the row has been fetched.
+        # If the key's row is not in memory, the message is sent after all. The runtime can put a
+        # message aside, fetch the row from the disk, and deliver the message again. It cannot do
+        # that for a direct call. A ``Send`` unpacks into its receiver and its message.
         is_warm = state.reader.working_set.has([key])
         for effect in serve_prepare(state, state.node_id, prepare) if is_warm else ():
             effects += self._count(prepare, *effect) if type(effect) is Send else [effect]

@@ -165,9 +165,9 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
     rows: list[Row] | None
     if is_handed_on:
-        # Bring the hint rows of all owners into memory, even for an owner that has no hints
-        # according to the hint store's totals. Once the first new hint is added, the totals no
-        # longer rule out stored rows, so the rows of the other keys are read.
+        # Bring the hint rows of all owners into memory, even for an owner that has no hints. The
+        # hint store reads no rows for such an owner, but only until it has added the first key of
+        # this message. For each further key, it looks for a stored hint to merge with.
         hints = [
             row_keys.hint_row(owner, key)
             for key in message.keys
@@ -393,8 +393,9 @@ class HintDelivery(Mechanism):
         if receiver == target and target not in ring.abroad:
             return m.Replicate(id, ring.version, budget_ms=0, keys=page.keys, records=page.records)
         # A target in another region merges a ``Hint`` for itself, in ``_take_page``. Any other
-        # receiver is sent the epoch of the ring record in place of the topology's version, so that
-        # it first learns that this member is departing.
+        # receiver must first learn that this member is departing. A receiver catches up with the
+        # ring record if a message has a later number than it knows. ``version`` rises only when
+        # owners change, but ``epoch`` rises with each change of the record, so it gets ``epoch``.
         version = ring.version if receiver == target else ring.epoch
         return m.Hint(id, version, budget_ms=0, target=target, keys=page.keys, records=page.records)
 
@@ -463,9 +464,9 @@ class HintDelivery(Mechanism):
     def on_write_failed(self) -> list[Effect]:
         """The disk has refused a write, perhaps with hints, so count them again.
 
-        If this member had no hints, count at once. No tombstone is collected during a count. A full
-        disk refuses write after write, so counts could otherwise follow each other without a gap,
-        and the disk would never be freed.
+        While a count is due, no tombstone is collected. A full disk refuses write after write, so a
+        count could be due all the time, and the disk would never be freed. Therefore a member that
+        had no hints counts at once, and does not wait for its next tick.
         """
         had_none = self.state.hints.counted and not self.state.hints.by_target
         self.recount()

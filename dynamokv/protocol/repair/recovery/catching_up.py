@@ -1,12 +1,12 @@
 """Ends the recovery of a replica once it has caught up, and tells operators what it waits for.
 
-A partition is *in doubt* while this member may lack writes of it that it has acknowledged, and then
-counts in no quorum. Anti-entropy fetches the copies of the other owners, and notes each finished
-comparison. On its ticks, this module ends the doubt of the partitions that have been compared with
-all owners.
+If this member may have lost writes that it has acknowledged, its copy of their partition is *in
+doubt*. Such a copy counts in no quorum. Anti-entropy fetches the copies of the other owners, and
+notes each finished comparison. On its ticks, this module ends the doubt of the partitions that have
+been compared with all owners.
 
-A member whose store has lost unknown writes also needs *undamaged* copies from at least half of the
-owners, because only then does every majority of the owners include one of these undamaged copies.
+If a member cannot tell which writes its store has lost, it also needs *undamaged* copies from at
+least half of the owners. Only then does every majority of the owners include one of these copies.
 Otherwise an acknowledged write may be gone, and its key would read as older or missing. That doubt
 lasts until an operator accepts the loss, with the command ``abandon``.
 """

@@ -22,9 +22,10 @@ A *session* is the series of long polls of one subscriber, in which a number, th
 for each key. The base class keeps the applications' sessions: it calls ``subscribe`` and
 ``unsubscribe``, and after a ``mark`` it answers a poll with ``contents``.
 
-The state that is shown is the *agreed* one: a majority has it or a later one, and a majority has it
-or an earlier one. The copies of a busy key may never agree. Then a *sample*, the merged copies of a
-majority, is shown once a majority has all of it.
+The state that is shown is the *agreed* one, which is the median of the owners' copies. If three
+owners have the versions 1, 2 and 3, it is version 2: a majority has got at least that far, and a
+majority has got no further. The copies of a busy key may never agree. Then a *sample*, the merged
+copies of a majority, is shown once a majority has all of it.
 
 Rules:
     - A new subscriber gets a state that is confirmed up to its arrival, even if the key is watched
@@ -37,9 +38,9 @@ Rules:
     - If an owner stays ahead of the majority, its record is sent to the others, as in read repair.
       The write may have been acknowledged, with its second copy on an owner that is now gone.
     - Each answer to an application says up to which time its keys are confirmed. Keys without a
-      majority are named as *behind*, so that they do not lower that time for the other keys. A busy
-      key always lags a little, and would be behind for ever. So the answer's time is lowered to
-      that key's time instead.
+      majority are named as *behind*, so that they do not lower that time for the other keys. There
+      is one exception: a key that lags only a little does lower the answer's time. A busy key
+      always lags a little, and would otherwise be named as behind for ever.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ class KeyWatch:
         handle: its number in this member's sessions at the owners.
         groups: its owners as one group; while its partition moves, the old and the next ones.
         copies: what each owner has reported last.
-        reported: a time at or before each of these reports.
+        reported: for each owner, a time at which it had the copy that it has reported.
         record: the state that is shown; None before the owners have agreed on one.
         confirmed: the time up to which ``record`` is confirmed, whatever the owners report from now
             on. While the ``witnesses`` go on answering, ``_time_of`` gives a later time.
