@@ -67,14 +67,16 @@ class FieldReading(NamedTuple):
 def field_readings(schema: Any, steps: list[str]) -> list[FieldReading]:
     """How the type with this core schema reads the field at this path: one result for each class of
     a union."""
-    try:
-        return [*_Walk(steps).readings(schema, 0, FieldReading())]
-    except RecursionError:  # a recursive alias, such as ``JsonValue``
-        return [FieldReading(names=(".".join(steps),), types=(ANY,))]
+    return [*_Walk(steps).readings(schema, 0, FieldReading())]
 
 
 class _Walk:
-    """Follows one path, given as field names, through a core schema."""
+    """Follows one path, given as field names, through a core schema.
+
+    An alias may contain itself, as ``type Tags = str | list[Tags]`` does. Entering it again would
+    show nothing new. So the methods get the ids of the schemas ``around`` the present one, since
+    the last step of the path, and skip these.
+    """
 
     def __init__(self, steps: list[str]) -> None:
         from dynamokv.api.typed.declared import DeclaredType, part_of  # it imports pydantic
@@ -83,7 +85,9 @@ class _Walk:
         self._part_of = part_of
         self._inner = DeclaredType([], {}).inner
 
-    def readings(self, schema: Any, depth: int, found: FieldReading) -> Iterator[FieldReading]:
+    def readings(
+        self, schema: Any, depth: int, found: FieldReading, around: tuple[int, ...] = ()
+    ) -> Iterator[FieldReading]:
         """The readings below ``schema``, which is ``depth`` steps along the path. ``found`` has
         what the walk has collected so far."""
         steps = self._steps
@@ -98,7 +102,8 @@ class _Walk:
             yield found._replace(names=(*found.names, ".".join(steps)), types=(ANY,))
         elif inner := self._inner(schema):
             for it in inner:
-                yield from self.readings(it, depth, found)
+                if id(it) not in around:
+                    yield from self.readings(it, depth, found, (*around, id(schema)))
         else:
             has_names = schema["type"] not in _NAMED_TUPLES
             part = self._part_of(schema, None, steps[depth]) if has_names else None
@@ -126,7 +131,9 @@ class _Walk:
             return found._replace(optional=(*found.optional, ".".join([*above, step])))
         return found
 
-    def _with_field(self, schema: Any, found: FieldReading) -> FieldReading:
+    def _with_field(
+        self, schema: Any, found: FieldReading, around: tuple[int, ...] = ()
+    ) -> FieldReading:
         """Add the stored types and the conversions of the field at the end of the path."""
         kind = schema["type"]
         found = found._replace(conversions=(*found.conversions, *_conversions_in(schema)))
@@ -139,7 +146,8 @@ class _Walk:
         elif kind == "tuple":
             inner = schema["items_schema"]
         for it in inner:
-            found = self._with_field(it, found)
+            if id(it) not in around:
+                found = self._with_field(it, found, (*around, id(schema)))
         if inner or kind == "none":
             return found
         if values := schema.get("expected") or schema.get("members"):  # a Literal, or an Enum
