@@ -70,12 +70,10 @@ class DeclaredType:
             return DeclaredType(_annotated(kind, step), {})
         return DeclaredType(schemas, self._definitions)
 
-    def schema(self) -> Any:
-        """A self-contained core schema for this part of the value; None if its type is unknown."""
-        if not self._schemas:
-            return None
-        definitions = [*self._definitions.values()]
-        return {"type": "definitions", "schema": self._schemas[0], "definitions": definitions}
+    def schemas(self) -> list[Any]:
+        """The self-contained core schemas that may describe this part of the value."""
+        around = {"type": "definitions", "definitions": [*self._definitions.values()]}
+        return [around | {"schema": it} for it in self._schemas]
 
     def _choices(self, value: object) -> Iterator[Any]:
         for schema in self._schemas:
@@ -86,13 +84,32 @@ class DeclaredType:
         kind = schema["type"]
         if kind in ("model", "dataclass") and not isinstance(value, schema["cls"]):
             return
-        if kind == "typed-dict" and not _fits_typed_dict(schema, value):
+        if kind == "typed-dict" and not self._fits_typed_dict(schema, value):
             return
         if not (inner := self.inner(schema)) or schema.get("root_model"):
             yield schema
             return
         for it in inner:
             yield from self._unwrapped(it, value)
+
+    def _fits_typed_dict(self, schema: Any, value: object) -> bool:
+        """Whether the value has the keys of this ``TypedDict``, and the values of its literals."""
+        if not isinstance(value, Mapping):
+            return False
+        for name, field in schema["fields"].items():
+            if name not in value:
+                if field.get("required"):
+                    return False
+            elif not self._may_be(field["schema"], value[name]):
+                return False
+        allows_extras = schema.get("extra_behavior") == "allow"
+        return allows_extras or all(key in schema["fields"] for key in value)
+
+    def _may_be(self, schema: Any, value: object) -> bool:
+        """False if the type is a literal, or a union or alias of literals, without this value."""
+        if schema["type"] in ("definition-ref", "union"):
+            return any(self._may_be(it, value) for it in self.inner(schema))
+        return value in schema.get("expected", [value])
 
     def inner(self, schema: Any) -> list[Any]:
         """The schemas that ``schema`` wraps or, for a union, its alternatives. It also remembers
@@ -132,19 +149,6 @@ def _aliases(field: Any) -> list[list[Any]]:
 def _is_fixed(schema: Any, value: tuple[Any, ...]) -> bool:
     is_fixed = schema["type"] == "tuple" and schema.get("variadic_item_index") is None
     return is_fixed and len(schema["items_schema"]) == len(value)
-
-
-def _fits_typed_dict(schema: Any, value: object) -> bool:
-    """Whether the value has the keys of this ``TypedDict``, and the values of its literals."""
-    if not isinstance(value, Mapping):
-        return False
-    for name, field in schema["fields"].items():
-        if name not in value:
-            if field.get("required"):
-                return False
-        elif value[name] not in field["schema"].get("expected", [value[name]]):
-            return False
-    return all(key in schema["fields"] for key in value) or schema.get("extra_behavior") == "allow"
 
 
 def part_of(schema: Any, value: object, step: Any) -> Any:

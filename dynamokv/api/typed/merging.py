@@ -88,7 +88,8 @@ class TypedMerger(ValueMerger):
         """
         if not _is_opaque(values[0]):
             yield from super().changes_within(values, path)
-        elif schema := self._declared.schema():
+        elif schemas := self._declared.schemas():
+            schema = schemas[0]
             dump = SchemaSerializer(schema).to_python
             plain = [dump(value, round_trip=True, warnings=False) for value in values]
             joined = ValueMerger(greatest=self.greatest).merged(plain)

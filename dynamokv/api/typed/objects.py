@@ -22,13 +22,14 @@ the stored dict ``address``, whose other keys are unknown.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping, Set
 from copy import deepcopy
 from functools import reduce
 from operator import getitem
 from typing import Any, Final, NamedTuple
 
 from pydantic import RootModel, Secret
+from pydantic_core import SchemaValidator
 
 from dynamokv.api.typed.declared import DeclaredType
 from dynamokv.api.typed.differences import fields_of, origin_of
@@ -144,11 +145,11 @@ class StoredObject:
         if len(value) != len(plain) or not any(map(_may_hold_objects, plain)):
             return
         stored = stored if type(stored) in (list, tuple) else ()
+        items = declared.of_items(value)
         step = IN_LIST
         if isinstance(value, (set, frozenset)):
-            step, stored = IN_SET, _in_order_of(value, stored)
+            step, stored = IN_SET, stored and _in_order_of(value, stored, items)
         is_fixed = declared.is_fixed_tuple(value) or hasattr(value, "_fields")
-        items = declared.of_items(value)
         for at, parts in enumerate(zip(value, plain, _padded(stored, plain), strict=True)):
             if is_fixed:
                 self.collect((*route, at), *parts, declared.at(value, at))
@@ -263,11 +264,21 @@ def _first_path(paths: list[list[Any]], stored: Any) -> list[Any]:
     return []
 
 
-def _in_order_of(members: set[Any] | frozenset[Any], stored: list[Any]) -> list[Any]:
-    """The stored form of each member of a set, whose order differs between processes."""
-    found = {}
-    for kind in {*map(type, members)}:
+def _in_order_of(members: Set[Any], stored: list[Any], declared: DeclaredType) -> list[Any]:
+    """The stored form of each member of a set, whose order differs between processes. The items
+    are read by their declared type, because the class of a ``Box[int]`` is only ``Box``."""
+    schemas = declared.schemas()
+    for kind in {*map(type, members)}:  # for a set that a validator makes
+        with ignoring(UsageError):
+            schemas.append(value_type(kind).schema)
+    found: dict[Any, Any] = {}
+    for validator in map(SchemaValidator, schemas):
         for item in stored:
-            with ignoring(UsageError):  # it is of another class
-                found[value_type(kind).from_plain(deepcopy(item))] = item
+            with ignoring(Exception):  # it is of another class, whose validators may raise anything
+                member = validator.validate_python(
+                    deepcopy(item), strict=False, by_name=True, by_alias=True
+                )
+                found.setdefault(member, item)
+        if found.keys() >= members:
+            break
     return [*map(found.get, members)]

@@ -83,7 +83,8 @@ class ValueType:
                 f"a built-in type, or a container or union of them. pydantic says: {reason}"
             ) from error
         self.schema = self._adapter.core_schema
-        self.is_integer = self.schema == {"type": "int"}
+        # The ``ref`` is only the name of an alias, as in ``type Count = int``.
+        self.is_integer = self.schema["type"] == "int" and self.schema.keys() <= {"type", "ref"}
 
     @cached_property
     def has_fields(self) -> bool:
