@@ -23,6 +23,7 @@ import os
 import re
 import sys
 import unicodedata
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Mapping
 from math import inf
 from pathlib import Path
@@ -532,11 +533,10 @@ def accepts(method: Any, *arguments: object, **keywords: object) -> bool:
     if not callable(method) or inspect.iscoroutinefunction(method):
         return False
     try:
-        inspect.signature(method).bind(*arguments, **keywords)
+        inspect.signature(method, annotation_format=Format.STRING).bind(*arguments, **keywords)
     except TypeError as error:
         raise_interrupt(error)
         return False
-    # A function in C may have no signature. Evaluating an annotation may raise NameError.
-    except (ValueError, NameError) as error:
+    except ValueError as error:  # a function in C may have no signature
         raise_interrupt(error)
     return True

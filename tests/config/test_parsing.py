@@ -1,7 +1,5 @@
 """Settings as people type them."""
 
-from __future__ import annotations
-
 import json
 import pickletools
 from pathlib import Path
@@ -98,6 +96,15 @@ class Json:
 class Asynchronous(Json):
     async def dumps(self, value: object) -> bytes:  # type: ignore[override]
         return b""
+
+
+def test_a_function_is_checked_whatever_its_annotations() -> None:
+    """A name that was imported only for type checkers ended the check of its parameters."""
+
+    def dumps(value: object, options: OnlyForTypeCheckers) -> None: ...  # noqa: F821
+
+    assert parsing.accepts(dumps, None, None)
+    assert not parsing.accepts(dumps, None)
 
 
 def test_serializers() -> None:

@@ -9,6 +9,7 @@ agree without communication.
 from __future__ import annotations
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Literal
@@ -108,8 +109,9 @@ def _check_function(given: Resolver) -> None:
         if inspect.isgeneratorfunction(function):
             raise UsageError(f"the resolver {given!r} is a generator function: {_CURE}")
     try:
-        # A decorator may supply arguments, so the wrapper's own signature counts.
-        signature = inspect.signature(given, follow_wrapped=False)
+        # A decorator may supply arguments, so the wrapper's own signature counts. Annotations are
+        # not evaluated, because they may use names that are imported only for type checkers.
+        signature = inspect.signature(given, follow_wrapped=False, annotation_format=Format.STRING)
     except (TypeError, ValueError) as error:
         # An error that a signal handler has raised must not be taken for a missing signature.
         raise_interrupt(error)

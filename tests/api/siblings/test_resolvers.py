@@ -340,3 +340,17 @@ def test_union_keeps_both_passes_of_a_repeated_hour():
     second = first.replace(fold=1)
     merged = resolved(union, [[second], [first], [first.astimezone(UTC)]])
     assert [it.timestamp() for it in merged] == [first.timestamp(), second.timestamp()]
+
+
+def test_the_annotations_of_a_resolver_are_not_evaluated(node):
+    """A name that was imported only for type checkers raised ``NameError``."""
+
+    def first(carts: list[OnlyForTypeCheckers]):  # noqa: F821
+        return carts[0]
+
+    def pair(one: OnlyForTypeCheckers, other):  # noqa: F821
+        return one
+
+    node.bucket("b", resolver=first)
+    with pytest.raises(UsageError, match="resolver"):
+        node.bucket("b", resolver=pair)
