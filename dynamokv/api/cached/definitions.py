@@ -23,13 +23,26 @@ import dis
 import inspect
 import os
 import re
-from collections.abc import Callable
+from annotationlib import Format, call_evaluate_function
+from collections.abc import Callable, Iterator
+from dataclasses import Field
 from enum import Enum
 from functools import cache, cached_property, partial
 from types import CellType, CodeType, FunctionType, MethodDescriptorType, MethodType, ModuleType
-from typing import Any, Final, NoReturn
+from typing import (
+    Any,
+    Final,
+    NoReturn,
+    ParamSpec,
+    TypeAliasType,
+    TypeVar,
+    TypeVarTuple,
+    get_args,
+    get_origin,
+)
 
 from dynamokv.api.cached.forms import NoStableForm, attributes, canonical, is_pure_python, qualified
+from dynamokv.api.serializers.value_size import DICTS
 from dynamokv.errors import UsageError
 from dynamokv.util.interrupts import ignoring
 
@@ -216,6 +229,11 @@ def _innermost(function: Callable[..., object]) -> FunctionType:
     captured = set(inner.__code__.co_freevars) - {"__class__"}
     if inner.__code__.co_qualname.endswith(f"<locals>.{inner.__code__.co_name}"):
         captured.discard(inner.__code__.co_name)  # it calls itself
+    if "<locals>" not in inner.__code__.co_qualname:
+        # The ``T`` of ``def first[T]`` is in the closure too, but no factory has chosen it.
+        for name, cell in zip(inner.__code__.co_freevars, inner.__closure__ or (), strict=True):
+            if any(type(it) in (TypeVar, TypeVarTuple, ParamSpec) for it in parts(cell) or ()):
+                captured.discard(name)
     if captured:
         _refuse(
             f"{inner.__qualname__} uses {', '.join(sorted(captured))} of the function around it, "
@@ -371,7 +389,7 @@ def parts(value: Any) -> list[Any] | None:
         return []
     if type(value) in (list, tuple):
         return list(value)
-    if type(value) is dict:
+    if type(value) in DICTS:
         return list(value.items())
     for kind, names in _PARTS_BY_TYPE.items():
         if isinstance(value, kind):
@@ -407,4 +425,28 @@ def _is_declared(name: str, member: object) -> bool:
 def fields_of(kind: type) -> list[str]:
     """The fields of a dataclass or a model, with their types and options. They are compared as
     text, because each run of a class statement creates new types and validators."""
-    return [_ADDRESS.sub("", repr(vars(kind).get(name))) for name in FIELD_TABLES]
+    return [_ADDRESS.sub("", repr(it)) for it in _definitions_of(kind, {kind})]
+
+
+def _definitions_of(named: Any, seen: set[object]) -> Iterator[object]:
+    """The tables of a class's fields, or the value of an alias. Their text shows only the names of
+    the aliases and classes that they use, so the definitions of these follow. A class outside any
+    function is left out, because its name identifies it."""
+    if isinstance(named, type):
+        tables = [vars(named).get(name) for name in FIELD_TABLES]
+        yield from tables
+        fields = [field for table in tables if table for field in table.values()]
+        waiting = [it.type if isinstance(it, Field) else it.annotation for it in fields]
+    else:
+        waiting = []
+        with ignoring(Exception):  # evaluating an alias may raise anything
+            waiting = [call_evaluate_function(named.evaluate_value, Format.FORWARDREF)]
+        yield from waiting
+    while waiting:
+        it = waiting.pop()
+        is_local = isinstance(it, type) and "<locals>" in it.__qualname__
+        if (is_local or type(it) is TypeAliasType) and it not in seen:
+            seen.add(it)
+            yield from _definitions_of(it, seen)
+        elif origin := get_origin(it):
+            waiting += origin, *get_args(it)

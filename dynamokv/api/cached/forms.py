@@ -28,7 +28,7 @@ from types import MemberDescriptorType
 from typing import Any, Final
 from uuid import UUID
 
-from dynamokv.api.serializers.value_size import check_repeats
+from dynamokv.api.serializers.value_size import DICTS, check_repeats
 from dynamokv.errors import ValueTooLarge
 
 _ADDRESSES: Final = (IPv4Address, IPv4Network, IPv6Address, IPv6Network)
@@ -42,6 +42,9 @@ _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple, str)
 """Default factories that can be called without any effect."""
 
 _NAME_OF_AN_OFFSET: Final = re.compile(r"(UTC)?([+-][\d:.]+)?")
+
+_SCRIPT: Final = re.compile(r"(?<![\w.])__(mp_)?main__(?=\.)")
+"""A script's module in the name of a class. Workers of ``multiprocessing`` have the longer name."""
 
 _ADDRESS_ATTRIBUTES: Final = ("network", "netmask", "network_address", "_prefixlen", "hosts")
 """The attributes that ``ipaddress`` sets itself. They are left out of a form, because the text of
@@ -69,13 +72,15 @@ def canonical(value: object, classes: list[type] | None = None, *, whole: bool =
 def qualified(named: Any) -> str:
     """The module and name of a class or function. For a script, ``__main__`` is replaced by the
     name under which another program would import it."""
-    module = named.__module__
-    if module in ("__main__", "__mp_main__"):
-        main = sys.modules.get(module)
-        spec = getattr(main, "__spec__", None)
-        file = getattr(main, "__file__", "__main__")
-        module = spec.name if spec else Path(file).stem
-    return f"{module}.{named.__qualname__}"
+    return f"{_imported_as(named.__module__)}.{named.__qualname__}"
+
+
+def _imported_as(module: str) -> str:
+    if module not in ("__main__", "__mp_main__"):
+        return module
+    main = sys.modules.get(module)
+    spec = getattr(main, "__spec__", None)
+    return spec.name if spec else Path(getattr(main, "__file__", "__main__")).stem
 
 
 def attributes(value: object, *, whole: bool = True) -> dict[str, Any]:
@@ -91,7 +96,8 @@ def attributes(value: object, *, whole: bool = True) -> dict[str, Any]:
     }
     found.update({name: getattr(value, name) for name in slots if hasattr(value, name)})
     if "__orig_class__" in found:  # the ``Box[int]`` of a ``Box[int]()``
-        found["__orig_class__"] = str(found["__orig_class__"])
+        text = str(found["__orig_class__"])
+        found["__orig_class__"] = _SCRIPT.sub(lambda it: _imported_as(it[0]), text)
     return found
 
 
@@ -198,7 +204,7 @@ class _Writer:
             for name in _ADDRESS_ATTRIBUTES:
                 state.pop(name, None)
         contents = self._contents(value)
-        if state and isinstance(value, dict) and not isinstance(value, OrderedDict):
+        if state and isinstance(value, DICTS) and not isinstance(value, OrderedDict):
             contents.append("attributes")  # a separator, or they would look like more items
         return contents + self._items(state.items())
 
@@ -209,8 +215,9 @@ class _Writer:
         base: Any
         if isinstance(value, OrderedDict):
             return [self.form(item) for item in OrderedDict.items(value)]
-        if isinstance(value, dict):
-            return self._items(dict.items(value))
+        for base in DICTS:
+            if isinstance(value, base):
+                return self._items(base.items(value))
         for base in (list, tuple):
             if isinstance(value, base):
                 return list(map(self.form, base.__iter__(value)))

@@ -14,6 +14,7 @@ Rules:
 
 from __future__ import annotations
 
+import builtins
 import dataclasses
 from collections import deque
 from collections.abc import Iterable, Iterator
@@ -32,6 +33,9 @@ TEXT_BYTES_PER_ITEM: Final = 16
 """This many bytes of repeated text count as one repeated item, because text is far quicker to
 encode than items.
 """
+
+DICTS: Final[tuple[Any, ...]] = (dict, getattr(builtins, "frozendict", dict))
+"""Python 3.15 has ``frozendict``, which is no subclass of ``dict``."""
 
 _SHORT: Final = 256
 """Shorter strings are not checked for repetition. Remembering such a string would cost more than
@@ -129,8 +133,9 @@ def parts_of(part: Any) -> Iterable[Any]:
     ``isinstance`` would make a lazy object evaluate itself.
     """
     kind = type(part)
-    if issubclass(kind, dict):
-        return chain(dict.keys(part), dict.values(part))
+    for base in DICTS:
+        if issubclass(kind, base):
+            return chain(base.keys(part), base.values(part))
     for base in _COLLECTIONS:
         if issubclass(kind, base):
             items: Iterable[Any] = base.__iter__(part)

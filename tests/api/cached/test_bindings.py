@@ -7,7 +7,7 @@ import math
 import threading
 from collections import namedtuple
 from dataclasses import dataclass, field, make_dataclass
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 import pydantic
 import pytest
@@ -307,3 +307,31 @@ def test_decorating_evaluates_no_lazy_object():
     lazy = pytest.importorskip("django.utils.functional").SimpleLazyObject(pytest.fail)
     assert key_in_a_new_process(*with_decorator(lazy))
     assert key_in_a_new_process(*with_decorator([lazy]))
+
+
+def with_an_alias(length):
+    type Name = Annotated[str, pydantic.Field(max_length=length)]
+    type Names[T] = T | Name | list[Names[T]]
+
+    class Form(pydantic.BaseModel):
+        names: Names[int]
+
+    return Form(names="a")
+
+
+def with_an_inner_class(length):
+    class Inner(pydantic.BaseModel):
+        name: str = pydantic.Field(max_length=length)
+
+    @dataclass
+    class Form:
+        inner: Inner | None = None
+
+    return Form()
+
+
+@pytest.mark.parametrize("factory", [with_an_alias, with_an_inner_class])
+def test_the_definitions_that_a_field_names_are_bindings(factory):
+    """Only their names counted, so two forms with different limits shared their results."""
+    one, same, other = (key_in_a_new_process(load, factory(it)) for it in (5, 5, 9))
+    assert one == same != other

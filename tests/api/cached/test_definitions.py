@@ -8,7 +8,7 @@ import threading
 import types
 from collections import namedtuple
 from dataclasses import dataclass, field, make_dataclass
-from typing import Annotated
+from typing import Annotated, cast
 
 import pytest
 
@@ -350,3 +350,28 @@ def test_annotations_are_not_evaluated(node, request):
 
     assert Place(1).distance(Place(4)) == ("north", 3)
     Place(1).distance.invalidate(Place(4))
+
+
+def first[T](items: list[T]) -> T | OnlyForTypeCheckers:  # noqa: F821
+    return cast(T, items[0])
+
+
+class Stack[T]:
+    @staticmethod
+    def top(items):
+        return cast(T, items[-1])
+
+
+def bounded(kind):
+    def bound[T: kind]():
+        return T.__bound__
+
+    return bound
+
+
+def test_a_function_may_use_its_type_parameters():
+    """They were taken for variables of a factory."""
+    assert key(first, [1]) != key(first, [2])
+    assert key(Stack.top, [1]) != key(Stack.top, [2])
+    with refusal():
+        key(bounded(int))

@@ -1,8 +1,11 @@
 """Arguments that a function can tell apart have different keys, or are refused."""
 
+import builtins
 import enum
 import functools
+import sys
 import time
+import types
 from collections import defaultdict, deque
 from dataclasses import InitVar, dataclass, field
 from datetime import date, datetime, timedelta, timezone, tzinfo
@@ -198,3 +201,38 @@ def test_attrs():
     assert_apart(Derived("ada"), Derived("bob"))
     with pytest.raises(UsageError, match="key="):
         key(Alone("ada"))
+
+
+def test_a_generic_class_of_a_script_has_one_key_in_all_its_processes(monkeypatch):
+    """A worker of ``multiprocessing`` had another key, so ``invalidate`` missed its result."""
+    keys = set()
+    for module in ("__main__", "__mp_main__", "shop"):
+        monkeypatch.setitem(sys.modules, module, types.ModuleType(module))
+        sys.modules[module].__file__ = "shop.py"
+        monkeypatch.setattr(Api, "__module__", module)
+        keys.add(key(Api[Api]()))
+    assert len(keys) == 1
+
+
+def test_a_template_string_is_refused():
+    with pytest.raises(UsageError, match="key="):
+        key(t"at {NOON}")
+
+
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs frozendict")
+def test_a_frozendict_is_part_of_the_key():
+    """It was refused as an argument, and left out as a default, whose change was not noticed."""
+    frozen = builtins.frozendict
+    assert_apart({"a": 1}, frozen(a=1), frozen(a=True), frozen(b=1), frozen())
+    assert key(frozen(a=1, b=2)) == key(frozen(b=2, a=1))
+    functions = [lambda rates=rates: rates for rates in (frozen(tax=7), frozen(tax=19))]
+    assert len({Keys(it, b"", None, "f").of((), {}) for it in functions}) == 2
+
+
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs sentinel")
+def test_a_sentinel_is_accepted_only_as_the_default():
+    missing = builtins.sentinel("MISSING")
+    keys = Keys(lambda x=missing: x, b"", None, "f")
+    assert keys.of((), {}) == keys.of((missing,), {}) != keys.of(("MISSING",), {})
+    with pytest.raises(UsageError, match="key="):
+        keys.of((builtins.sentinel("MISSING"),), {})
