@@ -269,6 +269,15 @@ def test_a_second_region_needs_no_more_copies_than_the_first_has():
     replay(Plan(seed=472, members=5, n=2, sites="aaabb", seconds=0.5, families=families, **idle))
 
 
+@pytest.mark.slow
+def test_the_first_region_gets_no_further_host_while_it_takes_its_name():
+    """That host had no region, so it began a third one, which waited for ever for more members."""
+    families = (("added region", 0.5), ("change of n", 1.0))
+    idle = {"clients": 0, "hot_keys": 1, "cold_keys": 0, "operations_per_second": 0.05}
+    ring = {"members": 5, "n": 2, "sites": "aabbb", "latency_us": (100, 2000)}
+    replay(Plan(seed=841267824, seconds=3.0, families=families, **ring, **idle))
+
+
 def test_a_write_that_only_a_client_knew_is_not_erased_by_an_earlier_floor():
     """Its member was removed behind a cut, and the owners have raised a floor without it."""
     story = Story(durable=False)

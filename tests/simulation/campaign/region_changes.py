@@ -67,9 +67,10 @@ class RegionChanges(RingChanges):
 
     def _complete_new_regions(self, record: RingRecord) -> None:
         """A new region owns nothing until ``n`` of its members are there, and ``n`` may have risen
-        since its hosts were ordered."""
+        since its hosts were ordered. The first region is not new, although the record may not have
+        its name yet."""
         for region in self.regions:
-            is_new = region not in record.regions and region not in self.dropped
+            is_new = region not in (*record.regions, *self.dropped, self.unnamed)
             if is_new and 0 < len(self.machines_in(region)) < record.n:
                 self.add_host(region)
 
