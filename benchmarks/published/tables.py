@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from benchmarks.workloads import scale, services, ycsb
+from benchmarks.workloads.features import typical
 from benchmarks.workloads.ycsb import layers
 
 
@@ -76,6 +77,16 @@ TABLES: Final = {
         {"dynamokv": "dynamokv", "durable": "durable Redis", "redis": "plain Redis"},
     ),
     **{
+        f"features-{name}": Table(
+            "call", "features.{row}{column}", labels, {".cpu": "CPU time, ms", "": "/ Redis"}
+        )
+        for name, labels in {
+            "reads": typical.READS,
+            "writes": typical.WRITES,
+            "programs": typical.PROGRAMS,
+        }.items()
+    },
+    **{
         f"capacity-{side}": Table(
             "workload",
             f"ycsb.raised.{{column}}.{{row}}.{side}.capacity",
@@ -106,6 +117,7 @@ TABLES: Final = {
         "transactions.cpu.3.{column}.{row}",
         {
             "item": "an item's put",
+            "named": "a put with `request=`",
             "transfer": "a transfer between two keys",
             "keeping": "a put that keeps its index entry",
             "moving": "a put that moves it",
@@ -123,6 +135,27 @@ TABLES: Final = {
         "indexes.{row}",
         {"batch_put": "writing the items by `batch_put`", "build": "building their index"},
         {"": "items a second"},
+    ),
+    "feed-writes": Table(
+        "call",
+        "feeds.{row}",
+        {
+            "lone": "a put, with one caller",
+            "concurrent": "a put, with 16 callers",
+            "hot": "an `incr` of one key, with 16 callers",
+        },
+        {"": "CPU time with a feed / without"},
+    ),
+    "feed-follower": Table(
+        "figure",
+        "feeds.{row}",
+        {
+            "written": "changes a second that 16 callers write",
+            "drained": "changes a second that one follower reads from their backlog",
+            "delay.p99": "p99 from the return of a put to its delivery, ms",
+            "delay.whole": "p99 from the start of that put, ms",
+            "idle": "CPU time that an idle follower adds, % of a core",
+        },
     ),
     "ordered": Table(
         "figure",
@@ -184,6 +217,16 @@ TABLES: Final = {
             "killed": "the slowest put if the backup is killed in its pause, ms",
             "failed": "failed calls",
             "restore": "the restore into one member takes, s",
+        },
+    ),
+    "restores": Table(
+        "figure",
+        "restores.{row}",
+        {
+            "all": "restoring all keys takes, s",
+            "bucket": "restoring a bucket with 1 % of the keys / that time",
+            "key": "reading one key from the backup / that time",
+            "memory": "peak memory of the client that restores all keys, MB",
         },
     ),
     "regions": Table(
@@ -396,4 +439,5 @@ FIGURE_NAMES: Final = frozenset(
     for table in (*TABLES.values(), *(chart.table for chart in CHARTS.values()))
     for names in table.cells.values()
     for name in names.values()
-)
+) | {"features.mean"}
+"""The figures of the tables and charts, and those that stand only in a sentence."""

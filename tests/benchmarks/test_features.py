@@ -25,6 +25,7 @@ def chosen(**options):
 def test_the_mean_is_of_111_cases_among_which_are_all_that_have_a_target():
     assert len(features.IN_MEAN) == 111
     assert features.GOALS.keys() < features.IN_MEAN < set(chosen())
+    assert features.typical.LABELS.keys() < set(chosen())
 
 
 def test_cases_are_chosen_by_name_by_feature_and_by_interface():

@@ -27,7 +27,7 @@ from typing import Final, NamedTuple
 from benchmarks.harness import machine, revisions
 from benchmarks.harness.figures import Figure, Results, Row, Target, progress
 from benchmarks.harness.redis_client import has_redis
-from benchmarks.workloads.features import outcome, stage
+from benchmarks.workloads.features import outcome, stage, typical
 from benchmarks.workloads.features.cases import CASES
 from benchmarks.workloads.features.outcome import OTHER, OURS, REDIS, Outcome
 from benchmarks.workloads.features.scene import INTERFACES, Case
@@ -66,11 +66,13 @@ IN_MEAN: Final = frozenset(case.name for case in CASES if case.in_mean)
 SLOWER: Final = 1.1
 
 WORST: Final = "CPU time / Redis's, through the worst interface"
+TIME: Final = "CPU time of a call through that interface"
 AGAINST: Final = "CPU time / the other revision's"
 FIGURES: Final = {
-    **{f"features.{name}": Figure(WORST, name, "x") for name in GOALS},
+    **{f"features.{name}": Figure(WORST, name, "x") for name in (*GOALS, *typical.LABELS)},
     "features.mean": Figure(WORST, f"geometric mean of {len(IN_MEAN)} fixed cases", "x"),
     "features.played": Figure(WORST, "geometric mean of the cases played", "x"),
+    **{f"features.{name}.cpu": Figure(TIME, name, "ms") for name in typical.LABELS},
     "features.failed": Figure("errors", "steps that failed", "steps"),
     "features.played.against": Figure(AGAINST, "geometric mean of the cases played", "x"),
 }
@@ -176,8 +178,11 @@ def _line(played: Outcome, counts: Counts) -> str:
 def _report(outcomes: Sequence[Outcome], counts: Counts, results: Results) -> None:
     worst = {it.case.name: ratio for it in outcomes if (ratio := it.worst())}
     against = {it.case.name: ratio for it in outcomes if (ratio := it.over_other())}
-    for name in GOALS.keys() & worst.keys() if not counts.seed else ():
-        results.add(f"features.{name}", worst[name])
+    for played in outcomes if not counts.seed else ():
+        if (name := played.case.name) in worst and name in (*GOALS, *typical.LABELS):
+            results.add(f"features.{name}", worst[name])
+        if name in worst and name in typical.LABELS:
+            results.add(f"features.{name}.cpu", played.costs[OURS][played.worst_interface()] / 1000)
     if worst.keys() >= IN_MEAN and not counts.seed:
         results.add("features.mean", geometric_mean(worst[name] for name in IN_MEAN))
     for name, ratios in {"features.played": worst, "features.played.against": against}.items():

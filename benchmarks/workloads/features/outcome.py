@@ -46,6 +46,11 @@ class Outcome:
     def worst(self, store: str = OURS) -> float | None:
         return max(self.over_redis(store).values(), default=None)
 
+    def worst_interface(self) -> str:
+        """Empty if the case was played through none."""
+        ratios = self.over_redis()
+        return max(ratios, key=ratios.__getitem__, default="")
+
     def over_other(self) -> float | None:
         """The geometric mean of the interfaces, which is steadier than any one of them."""
         ours, theirs = self.costs[OURS], self.costs[OTHER]
@@ -53,8 +58,7 @@ class Outcome:
         return geometric_mean(ratios) if ratios else None
 
     def line(self, goal: Iterable[float | None]) -> str:
-        ratios = self.over_redis()
-        worst = max(ratios, key=ratios.__getitem__, default="")
+        ratios, worst = self.over_redis(), self.worst_interface()
         cells = (
             *map(ratios.get, INTERFACES),
             self.costs[OURS].get(worst),
