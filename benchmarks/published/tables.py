@@ -150,8 +150,8 @@ TABLES: Final = {
         "figure",
         "feeds.{row}",
         {
-            "written": "changes a second that 16 callers write",
-            "drained": "changes a second that one follower reads from their backlog",
+            "written": "write throughput of 16 callers, changes a second",
+            "drained": "read throughput of one follower, changes a second",
             "delay.p99": "p99 from the return of a put to its delivery, ms",
             "delay.whole": "p99 from the start of that put, ms",
             "idle": "CPU time that an idle follower adds, % of a core",
