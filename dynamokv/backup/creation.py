@@ -8,6 +8,9 @@ A backup's *lists* name each of its keys, and say where the record is: in its ow
 those of an earlier backup. Three objects do the work: ``RingRows`` reads the ring, ``Earlier`` says
 what the last backup already has, and ``BackupWriter`` writes the new files.
 
+A *row* is a key as a member stores it. Its *row key* is its partition, a keyspace byte, and then
+the bucket and the key. Its *record* has all its versions. A *head* is a record without the values.
+
 A partition's *fingerprint* is a hash of its state, which every write changes. A partition is
 unchanged if a quorum of its owners confirms the fingerprint that the last backup has for it, and
 none of its keys has expired since.
@@ -128,6 +131,8 @@ def create(
         warn_of_hints(store, "backup")
         backup = _Backup(Catalog(target), Internals(store).clock.wall_ms(), progress)
         try:
+            # Try without a snapshot first, because taking one pauses the members' writes.
+            # ``read_snapshot`` calls ``attempt`` with each new snapshot, until one lasts.
             written = backup.attempt_if_ordinary(OrdinaryRows(store, pace))
             name, manifest = written or read_snapshot(store, pace, backup.attempt, "backup")
         except SnapshotLost as lost:
@@ -269,14 +274,14 @@ class _Copier:
         # ``find`` returns the earlier backup's list entry if it can be reused, and else None.
         entries = list(starmap(self._earlier.find, page))
         changed = [row for row, entry in zip(page, entries, strict=True) if entry is None]
-        found = self._rows.records(changed)
-        self.read += len(found)
+        new_records = self._rows.records(changed)
+        self.read += len(new_records)
         is_mostly_new = 2 * len(changed) > len(page)
         self._rows.with_values = is_mostly_new
         for (key, listed), entry in zip(page, entries, strict=True):
             if entry is not None:
                 self._writer.keep(entry)
-            elif record := found.get(key):
+            elif record := new_records.get(key):
                 is_atomic = is_atomic_name(key[ROW_PREFIX_BYTES:])
                 # For an atomic key, ``record`` is built from a read, and differs from what a
                 # listing shows. The next backup compares our list with its own listing, so the list

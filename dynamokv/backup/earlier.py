@@ -84,6 +84,8 @@ class Earlier:
         self._list_name = ""
         self._list_content = b""
         last, manifest = self._last_of(ring)
+        # Collect the extents that ``find`` searches, newest backup first: all lists of the
+        # interrupted backups, and then what the last backup has of the changed partitions.
         newer = [name for name in reversed(catalog.unfinished) if name > last]
         extents = self._whole([name for backup in newer for name in catalog.lists_of(backup)])
         if manifest is not None:
@@ -95,7 +97,8 @@ class Earlier:
             }
             self._usable -= _surplus_files(manifest)
             partitions = manifest.partitions
-            if any(it.fingerprint for it in partitions) and wall_ms >= manifest.ended_ms:
+            has_fingerprints = any(it.fingerprint for it in partitions)
+            if has_fingerprints and wall_ms >= manifest.ended_ms:  # the clock has not gone back
                 self.unchanged = self._unchanged(partitions, confirmed(), wall_ms)
             for number, partition in enumerate(partitions):
                 if number not in self.unchanged:
@@ -107,8 +110,12 @@ class Earlier:
         self._next = next(self._entries, None)
 
     def find(self, key: bytes, record: bytes) -> ListedKey | None:
-        """The entry for this key, if its record has not changed. This advances through the earlier
-        lists, so keys have to come in order, and from partitions that are not ``unchanged``."""
+        """The earlier list entry for this key, if the new backup can refer to the same record.
+        The argument ``record`` and an entry's ``record`` are both heads: the one that the ring
+        lists now, and the saved one.
+
+        This advances through the earlier lists, so keys have to come in order, and from partitions
+        that are not ``unchanged``."""
         while self._next is not None and self._next.key < key:
             self._next = next(self._entries, None)
         entry = self._next

@@ -10,6 +10,9 @@ frame* holds whole records. A *list frame* holds a part of a key list, in five c
     refs    for each key, its data frame, as a position in ``frames``
     indexes  for each key, its position in that frame
 
+A *row key* is ``partition | keyspace byte | storage name``, and a *storage name* encodes the bucket
+and the key. A *record* has the versions of a key, with their values and expiry times.
+
 The fields are stored in columns because similar bytes compress better: to a third of the size that
 one row for each key would take.
 """

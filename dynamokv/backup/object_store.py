@@ -75,7 +75,11 @@ _working: Final = set[forks.HomeProcess]()
 
 
 class ObjectStoreTarget:
-    """A bucket, or a path in it. See ``Target``."""
+    """A bucket, or a path in it, as a ``Target``: a store of immutable files named ``BACKUP/FILE``.
+
+    ``names`` returns the size of each file by its name, and ``is_sound`` says whether a file of
+    records can be read now and is undamaged. ``interrupt`` makes the requests of all threads fail.
+    """
 
     reuse_ms: int | None = REUSE_DAYS * 86_400_000
 

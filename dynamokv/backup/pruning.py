@@ -1,5 +1,10 @@
 """Retention: after a new backup, deletes the backups beyond the last ``keep``, and unneeded files.
 
+A backup is a folder that is named after its time. Its *manifest* is written last, and names all
+files that the backup needs. Backups are incremental, so those may include *data files* (files of
+records) in older folders, and an old folder cannot simply be deleted. A backup *has a snapshot*
+(``consistent``) if it has read its atomic keys at one instant, and so holds no half transaction.
+
 Rules:
     - ``keep`` counts only the backups of the ring that was just backed up. Otherwise a ring that
       has lost its data, and started anew, would delete the backups from which to restore it.
@@ -46,10 +51,10 @@ def prune(catalog: Catalog, newest: str, keep: int | None) -> list[str]:
             manifests[name] = error
     gone = _surplus(catalog, manifests, newest, keep) if keep else []
     needed = set[str]()  # the files of the backups that stay
-    named = set[str]()  # the files of the backups that go
+    of_deleted = set[str]()  # the files of the backups that go
     for name, manifest in manifests.items():
         if isinstance(manifest, BackupManifest):
-            files = named if name in gone else needed
+            files = of_deleted if name in gone else needed
             files.update(manifest.sizes, [f"{name}/{MANIFEST}"])
         elif name not in gone:
             raise BackupDamaged(
@@ -57,7 +62,7 @@ def prune(catalog: Catalog, newest: str, keep: int | None) -> list[str]:
                 f"{manifest}"
             ) from manifest
     try:
-        _delete_all_but(catalog, needed, named, gone, newest)
+        _delete_all_but(catalog, needed, of_deleted, gone, newest)
     except BackupError as error:
         # Credentials that may not delete are common. That is an error only if ``keep`` was given.
         if keep or not isinstance(error, AccessDenied):

@@ -1,7 +1,9 @@
 """Reads the selected keys of one backup, without a ring.
 
 A backup keeps its records in *data frames*, and may reuse those of earlier backups. Its *key list*
-has each key with its record without the values, and says in which frame the whole record is.
+has each key with its record without the values, and says in which frame the whole record is. A
+*storage name* encodes a bucket and a key. The list's ``entry.key`` is that name after a prefix of
+``ROW_PREFIX_BYTES``, which has the partition.
 
 Rules:
     - Every record is checked: its frame has the right checksum, and it has the versions that the
@@ -132,10 +134,12 @@ class BackupReader:
 
     def rows(self, selection: Selection, progress: Report = lambda _: None) -> Iterator[Row]:
         """The selected rows with all that they need, in the order in which they can be written:
-        the catalogs of indexes; all small keys; and each large entry after its parts and label."""
+        the buckets' *catalogs*, which are the keys that define their indexes; all small keys; and
+        each large entry after its parts and label."""
         if self.manifest.has_catalogs:
             scopes = [Scope(prefix=atomic_name(it, b"")) for it in selection.buckets]
             yield from self.stored(tuple(map(catalog_name, scopes)) or (CATALOGS,))
+        # ``CATALOGS`` and ``PARTS`` are the prefixes of the names in the two reserved buckets.
         large: dict[bytes, Row] = {}  # by the token of the head, in hexadecimal
         is_all = not selection.buckets
         for entry in self._entries(selection.prefixes, progress):

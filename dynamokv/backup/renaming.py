@@ -1,9 +1,14 @@
 """Renames the bucket of saved rows, so that they can be restored beside the live bucket.
 
+This serves ``restore(into=...)``. A *row* is a storage name, which encodes the bucket and the key,
+and the key's record. For most rows only the name changes. But some rows belong to the bucket
+although they are stored in a reserved one, under the prefixes ``CATALOGS`` and ``PARTS``.
+
 Rules:
-    - The bucket's catalog, which defines its indexes, is renamed too. The entries of the indexes
-      are built anew from the items.
-    - The bucket's feeds are left out, because their followers track the live bucket.
+    - The bucket's catalog, the key that defines its indexes, is renamed too. The entries of the
+      indexes are built anew from the items.
+    - The bucket's feeds (stored queues of its changes) are left out, because their followers track
+      the live bucket.
     - A large entry, which is a cache value over 1 MiB, is stored as several keys: a *head* under
       the entry's own key, with a random token; *parts*, whose names have that token; and a *label*
       that leads from the parts to the key. The copy gets a new token, and so parts of its own. With
@@ -40,7 +45,7 @@ def renamed(rows: Iterable[Row], bucket: bytes, store: Internals) -> Iterator[Ro
             new = _token_for(old, bucket)
             if name.startswith(PART):
                 yield name.replace(old.hex().encode(), new.hex().encode()), record
-            else:
+            else:  # a label, which has the token in its value too
                 yield _label_name(items, record, new), record.replace(old, new)
         else:
             if head := head_of((name, record)):
@@ -58,5 +63,6 @@ def _token_for(token: bytes, bucket: bytes) -> bytes:
 def _label_name(items: Internals, record: bytes, token: bytes) -> bytes:
     """The storage name of a label in the new bucket. ``record`` is that of the old label."""
     key, _, parts = atomic_calls.decode(Scope(), records.decode(record).versions[0].value)
+    # Of this head, ``label_name`` reads only the token.
     head = Head(token, parts, is_compressed=False, is_lasting=False, size=0, checksum=b"")
     return PARTS + items.large_entries().label_name(key, head).encode()

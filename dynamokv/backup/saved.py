@@ -1,4 +1,11 @@
-"""A backup as read-only mappings, with the buckets and values that its ring showed."""
+"""A backup as read-only mappings, with the buckets and values that its ring showed.
+
+``read`` lets a program look at saved values without restoring them. ``BackupReader`` supplies
+*rows*: pairs of a storage name, which encodes the bucket and the key, and a record, which has the
+key's versions. Each ``SavedBucket`` has a ``Scope``, the same settings that a live bucket has: the
+prefix of its names, its serializer, and its resolver for siblings. It also has a decoder for its
+kind of key: ``_ordinary``, ``_atomic``, ``_set`` or ``_count``.
+"""
 
 from __future__ import annotations
 
@@ -168,7 +175,12 @@ def _atomic(reader: BackupReader, scope: Scope, row: Row) -> Any:
 
 
 def _joined(reader: BackupReader, head: Head) -> bytes:
-    """The content that a large entry would have as one key; empty if it lacks a part."""
+    """The content that a large entry would have as one key; empty if it lacks a part.
+
+    A *large entry* is a cache value over 1 MiB. Its own key holds only the ``head``, whose token is
+    in the names of the keys with the parts. ``VALUE`` is the byte with which the content of an
+    atomic key begins if it is an encoded value.
+    """
     names = [PARTS + it.encode() for it in part_names(head.token, head.parts)]
     stem = names[0].removesuffix(b"0")  # The names of the parts differ only in their last number.
     found = dict(reader.stored((stem,)))

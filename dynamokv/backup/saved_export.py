@@ -57,6 +57,8 @@ def export_backup(
         if not accept_no_snapshot and (torn := why_torn(reader, selection)):
             raise NoSnapshot(f"nothing was exported, because {torn}")
         scope = reader.scope._replace(serializer=serializer)
+        # Names under ``DERIVED`` are internal keys of indexes and feeds, which are never exported.
+        # Those under ``CATALOGS`` define indexes: they are exported, but do not count as keys.
         for stored_name, record in reader.rows(selection, progress):
             if not stored_name.startswith(DERIVED) and writer.write(stored_name, record, scope):
                 count += not stored_name.startswith(CATALOGS)

@@ -48,6 +48,9 @@ def why_torn(reader: BackupReader, selection: Selection) -> str:
 
 
 def _is_atomic_key(name: bytes) -> bool:
+    """Whether a stored name is that of an atomic key of the application. The excluded prefixes are
+    dynamokv's own: definitions of indexes, parts of large values, and the keys of indexes and
+    feeds."""
     return is_atomic_name(name) and not name.startswith((CATALOGS, PARTS, *DERIVED))
 
 

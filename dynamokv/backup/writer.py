@@ -187,7 +187,7 @@ class BackupWriter:
         """
         if not self._entries:
             return
-        new = Frame(file="", offset=0, length=0, records=0)
+        new = Frame(file="", offset=0, length=0, records=0)  # unused if no record is new
         if self._records:
             body = frames.frame(self._records)
             new = Frame(self._name("data"), len(self._data), len(body), len(self._records))
