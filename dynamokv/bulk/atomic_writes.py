@@ -1,5 +1,9 @@
 """Writes the atomic keys of a restore or an import: a read, and then a compare-and-set.
 
+``RingWrites`` passes each batch to ``AtomicWrites.write``, and calls ``finish`` after the last one.
+A method that returns a ``Call`` is a generator, which yields requests and is sent their replies.
+``Pacer.run`` drives it, and starts it anew if the ring is unavailable.
+
 Rules:
     - A key is written as any application writes it, so its indexes are kept up to date. If the
       application writes the key between the read and the compare-and-set, the application's value
@@ -64,6 +68,8 @@ SAME_EXPIRY_MS: Final = 1000
 not a point in time, so any delay of the write makes the key expire slightly later."""
 
 PART: Final = PARTS + b"part:"
+"""A *large entry* is a cache value over 1 MiB. Its own key holds only a *head*, and the value is in
+*parts*: internal keys whose storage names begin with this."""
 
 _log = get_logger("dynamokv.backup")
 
@@ -229,25 +235,25 @@ class AtomicWrites:
         value."""
         scope = self._store.scope
         saved = records.decode(batch.rows[name]).versions[0]
-        found = yield from ask_atomic(scope, name, Action.READ)
-        batch.largest = max(batch.largest, len(found.content))
-        has_content = found.content == saved.value
+        current = yield from ask_atomic(scope, name, Action.READ)
+        batch.largest = max(batch.largest, len(current.content))
+        has_content = current.content == saved.value
         replaces = False
-        if name in batch.replaced or not found.applied:
-            is_same = has_content and abs(found.expires_ms - saved.expires_ms) < SAME_EXPIRY_MS
-            effect = effect_of(is_held=found.applied, is_saved=bool(saved.value), is_same=is_same)
+        if name in batch.replaced or not current.applied:
+            is_same = has_content and abs(current.expires_ms - saved.expires_ms) < SAME_EXPIRY_MS
+            effect = effect_of(is_held=current.applied, is_saved=bool(saved.value), is_same=is_same)
             batch.effects.setdefault(name, effect)  # an earlier attempt may have written it
             replaces = effect is not Effect.UNCHANGED
         # The ring has the saved value under a lower version. Writing it again raises the version.
-        is_behind = found.applied and has_content and found.version < saved.dot.time
+        is_behind = current.applied and has_content and current.version < saved.dot.time
         if self._forecast and replaces:
-            yield from self._forecast.note(name, found.content, saved.value)
+            yield from self._forecast.note(name, current.content, saved.value)
         if self._forecast or not (replaces or is_behind):
             return 0.0
-        ttl_ms = self._ttl_ms(saved.expires_ms if replaces else found.expires_ms)
-        write = ask_atomic(scope, name, Action.WRITE, saved.value, found.version, ttl_ms)
+        ttl_ms = self._ttl_ms(saved.expires_ms if replaces else current.expires_ms)
+        write = ask_atomic(scope, name, Action.WRITE, saved.value, current.version, ttl_ms)
         try:
-            done = yield from write
+            outcome = yield from write
         except (UsageError, UniqueViolation) as error:
             # Without ``replaces``, the write was only to raise the version, so nothing is missing.
             if replaces and isinstance(error, UniqueViolation):
@@ -256,14 +262,14 @@ class AtomicWrites:
                 del batch.effects[name]
                 yield from self._indexes.refuse(name, error)
             return 0.0
-        if not done.applied:  # The application has written the key since the read.
+        if not outcome.applied:  # The application has written the key since the read.
             batch.effects.pop(name, None)
             return 0.0
-        if head_in(found.content) and not has_content:  # A large entry was replaced.
+        if head_in(current.content) and not has_content:  # A large entry was replaced.
             yield from self._sweep(name)
-        if done.version >= saved.dot.time or not saved.value:
+        if outcome.version >= saved.dot.time or not saved.value:
             return 0.0
-        return (wall_ms_of(saved.dot.time - done.version) + 1) / 1000
+        return (wall_ms_of(saved.dot.time - outcome.version) + 1) / 1000
 
     def _sweep(self, name: bytes) -> Call[None]:
         """Delete the parts of the large entry that this key had."""

@@ -42,6 +42,7 @@ QUIET_ATTEMPTS: Final = 2
 log a warning, because the task would otherwise seem to hang."""
 
 RISK: Final = "it may hold half a transaction, or an index that differs from its items"
+"""What can be wrong with a backup or an export that had no snapshot, for messages."""
 
 _log = get_logger("dynamokv.backup")
 

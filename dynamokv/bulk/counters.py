@@ -38,7 +38,7 @@ _log = get_logger("dynamokv.backup")
 def count_in(name: bytes, record: bytes, wall_ms: int) -> Count | None:
     """The count to copy; None if the counter is deleted or has expired."""
     parts = CounterParts.of(record)
-    if any(it.alive(wall_ms) for it in parts.foreign):
+    if any(it.alive(wall_ms) for it in parts.foreign):  # siblings that are no part of a counter
         _log.warning(
             "%s holds a value that is no count, which is left out",
             described(name),
@@ -70,11 +70,11 @@ class CounterWrites:
         """Decide which counters get their saved count, and return the effect on each. In ``saved``,
         None means that the counter is to be deleted. ``own`` names the counters that this import
         has written earlier, which it may replace even without ``overwrite``."""
-        found = yield from self._store.read_records(list(saved), Consistency.QUORUM)
+        ring_records = yield from self._store.read_records(list(saved), Consistency.QUORUM)
         wall_ms = self._store.clock.wall_ms()
         effects = {}
         for name, count in saved.items():
-            held = CounterParts.of(found[name][0]).count(wall_ms)
+            held = CounterParts.of(ring_records[name][0]).count(wall_ms)
             if self._overwrite or name in own or not held:
                 is_same = held == count
                 effects[name] = effect_of(is_held=bool(held), is_saved=bool(count), is_same=is_same)

@@ -2,7 +2,11 @@
 
 The dry run passes each atomic key that it would write or delete to ``note``. A saved item may need
 a unique value that another item of the ring, the *holder*, has now. Only after the last key is it
-known whether the holder gives that value up.
+known whether the holder gives that value up, so ``refusal`` is called then.
+
+An *item* is an atomic key of the bucket, and its *saved* value is the one in the backup. A *feed*
+is a stored queue of the bucket's changes. The bucket's *catalog* is the key that defines its
+indexes and feeds. A unique index has an *entry* for each value: a key that points to the holder.
 
 Rules:
     - If a function computes the values of an index, the bucket takes no write from a process
@@ -75,13 +79,16 @@ class IndexForecast:
             self._by_fields[bucket] = []
             if is_tracked(catalog := self._pace.run(partial(load, scope))):
                 self._tracked.add(bucket)
-            for it in living(catalog):
-                if it.definition:
-                    entries = IndexEntries(it.definition, scope)
-                    classes = self._pace.run(partial(ReadersKey(entries.items, it.name).read, it))
+            for index in living(catalog):
+                if index.definition:  # An index by a function has none.
+                    entries = IndexEntries(index.definition, scope)
+                    # What the ring has recorded about the classes that read this index.
+                    classes = self._pace.run(
+                        partial(ReadersKey(entries.items, index.name).read, index)
+                    )
                     self._by_fields[bucket].append((entries, ClassRules(entries, None, classes)))
                 else:
-                    self._by_function[bucket] = it.name
+                    self._by_function[bucket] = index.name
 
     def note(self, name: bytes, before: bytes, content: bytes) -> Call[None]:
         """Check a key whose value would change from ``before`` to ``content``. Empty bytes stand
@@ -114,6 +121,7 @@ class IndexForecast:
             self._refuse(name, f"{described(name)} shares a unique value with {described(twin)}")
             return
         self._written.update([entry], [name])
+        # In the reply to a read, ``applied`` means that the key has a value.
         pointer = yield from ask_atomic(self._scope, entry, Action.READ)
         if pointer.applied and (holder := entries.item_in(pointer.content)) != name:
             held = yield from ask_atomic(self._scope, holder, Action.READ)

@@ -1,5 +1,10 @@
 """Throttling and retries for the requests of a backup or restore.
 
+Such a *task* runs beside the application, and must neither crowd it out nor fail at a short outage.
+So it sends its requests through a ``Pacer``, as *calls*: generators that yield requests, and are
+sent the replies. A generator runs only once, so the task passes a function that makes a new one for
+each attempt.
+
 Rules:
     - A request is followed by a pause in proportion to its duration, because a slow answer is a
       sign of load. A caller leaves the pause out if it knows that the ring's other requests are not

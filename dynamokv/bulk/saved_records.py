@@ -57,9 +57,9 @@ def check_limits(name: bytes, record: bytes, wall_ms: int) -> None:
         ValueError: no ring would take it.
     """
     atomic = is_atomic_name(name)
-    found = sets.set_of(record, wall_ms)
+    stored_set = sets.set_of(record, wall_ms)
     versions: Sequence[Version] = records.decode(record).versions
-    if found is not None and len(record) > limits.VALUE_BYTES_MAX and not atomic:
+    if stored_set is not None and len(record) > limits.VALUE_BYTES_MAX and not atomic:
         if len(record) > IMPORTED_SET_BYTES_MAX:
             raise ValueError(
                 f"the set has {len(record):,} bytes encoded, and an import takes at most "
@@ -109,20 +109,20 @@ def versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
         # empty set that has already expired.
         value = sets.emptied(records.context_of(held))
         return [Version(_NO_DOT, value, tombstone=False, expires_ms=records.LONG_AGO_MS)]
-    found = sets.set_of(saved, wall_ms)
+    saved_set = sets.set_of(saved, wall_ms)
     versions = list[Version]()
-    for version in copied_versions(saved, found, wall_ms):
-        if found and is_set(version.value):
-            values = sets.siblings_of(found.state.items, records.context_of(held))
+    for version in copied_versions(saved, saved_set, wall_ms):
+        if saved_set and is_set(version.value):
+            values = sets.siblings_of(saved_set.state.items, records.context_of(held))
             versions += [
-                Version(_NO_DOT, value, tombstone=False, expires_ms=found.expires_ms)
+                Version(_NO_DOT, value, tombstone=False, expires_ms=saved_set.expires_ms)
                 for value in values
             ]
         else:
             versions.append(version)
-    first = next((it for it in versions if not (it.tombstone or is_set(it.value))), None)
-    if first and any(is_set(it.value) for it in versions[: versions.index(first)]):
-        versions.sort(key=lambda it: it is not first)
+    ordinary = next((it for it in versions if not (it.tombstone or is_set(it.value))), None)
+    if ordinary and any(is_set(it.value) for it in versions[: versions.index(ordinary)]):
+        versions.sort(key=lambda it: it is not ordinary)
     return versions
 
 
@@ -157,7 +157,9 @@ def plan_writes(
     held: bytes, seal: bytes, saved: list[Version], wall_ms: int, *, replaces: bool
 ) -> SiblingWrites | None:
     """Plan how to write the versions ``saved`` over the ring's record ``held``. Returns None if the
-    ring's record is to stay as it is.
+    ring's record is to stay as it is. The read of ``held`` has also returned ``seal``, and
+    ``token_of`` makes a causal context of the two. With ``replaces``, the saved state overwrites
+    the ring's.
 
     Without ``replaces``, a key is written in three cases:
 

@@ -81,7 +81,10 @@ class Selection:
     @cached_property
     def prefixes(self) -> tuple[bytes, ...]:
         """The prefixes of storage names that have to be listed. Each selected name begins with
-        exactly one of them. They may also match names that are not selected."""
+        exactly one of them. They may also match names that are not selected.
+
+        One key needs up to three: as an ordinary key or set, as an atomic key, and as a counter,
+        whose key is stored after the marker ``COUNTERS``."""
         starts = self.keys | self.key_prefixes or {b""}
         if self.partition_keys:
             starts = {item_key(it, start) for it in self.partition_keys for start in starts}

@@ -142,17 +142,17 @@ class RingSnapshot:
         paused = self._tell(members, SnapshotStep.PAUSE, pause_ms // 2, pause_ms)
         self._ids = {member: it.snapshot for member, it in paused.items()}
         resumed = self._tell(paused, SnapshotStep.RESUME)
-        fit = {it for it in resumed if paused[it].ring_version == max(self._ring.versions)}
-        self._failures |= dict.fromkeys(resumed.keys() - fit, "knows other owners")
-        self._sources = self._majorities_among(fit)
+        usable = {it for it in resumed if paused[it].ring_version == max(self._ring.versions)}
+        self._failures |= dict.fromkeys(resumed.keys() - usable, "knows other owners")
+        self._sources = self._majorities_among(usable)
         if not all(self._sources):
             raise self._lost()
         needed = set[NodeId]().union(*self._sources)
         self._end(self._ids.keys() - needed)
-        told = self._read([self._request(it, SnapshotStep.FINGERPRINTS) for it in sorted(needed)])
+        hashes = self._read([self._request(it, SnapshotStep.FINGERPRINTS) for it in sorted(needed)])
         for partition, sources in enumerate(self._sources):
-            found = {told[it].fingerprints[partition] for it in sources}
-            self.fingerprints.append(found.pop() if len(found) == 1 else UNKNOWN)
+            distinct = {hashes[it].fingerprints[partition] for it in sources}
+            self.fingerprints.append(distinct.pop() if len(distinct) == 1 else UNKNOWN)
         if self._store.allows_threads():
             with suppress(RuntimeError):  # the interpreter starts no more threads
                 MaskedThread(
@@ -331,7 +331,8 @@ class RingSnapshot:
 
 
 def _send(requests: list[SnapshotRequest]) -> Call[dict[NodeId, Any]]:
-    """The reply to each request, by its member."""
+    """The reply to each request, by its member. This is a ``Call``: the handle that runs the
+    generator sends the yielded requests, and resumes it with their replies in the same order."""
     replies = (yield requests) if requests else []
     return {NodeId(it.member): reply for it, reply in zip(requests, replies, strict=True)}
 

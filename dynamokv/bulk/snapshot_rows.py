@@ -96,6 +96,7 @@ class SnapshotRows(RingRows):
 
     def atomic_records(self, names: list[bytes]) -> dict[bytes, bytes]:
         """The records in the snapshot, with the outcome of each open transaction."""
+        # A *register* is an atomic key's state in Paxos: its content, version and expiry.
         found = self._without_failed_writes(self._registers(names))
         intents = {name: it for name, held in found.items() if (it := intent_in(held.content))}
         primaries = self._registers(sorted({it.primary for it in intents.values()}))
