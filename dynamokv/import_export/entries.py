@@ -131,7 +131,9 @@ def entries_of(
     scope: Scope, name: bytes, record: bytes, types: frozenset[type]
 ) -> list[dict[str, Any]]:
     """The entries of a key, oldest sibling first. There are none if all its values are deleted or
-    have expired, and for an empty set."""
+    have expired, and for an empty set. ``types`` are the types that the file's format has, and that
+    so need no tag."""
+    # A *catalog* is the internal key that defines the indexes of one bucket.
     if name.startswith(definitions.CATALOGS):
         with suppress(UsageError):  # a catalog that cannot be read is exported as it is
             bucket, catalog = definitions.definitions_in(name, record)
@@ -146,20 +148,21 @@ def entries_of(
         return [place | {"value": count.value} | expiry_field(count.expires_ms) | {"counter": True}]
     # For a set, this is the merge of its siblings.
     merged = sets.set_of(record, wall_ms)
-    found = list[dict[str, Any]]()
+    siblings = list[dict[str, Any]]()
     for version in copied_versions(record, merged, wall_ms):
         if merged and stored_sets.is_set(version.value):
             for items in sets.parts_of(merged.state.items):
                 value = _plain_set(scope, items, types)
-                found.append({"value": value} | expiry_field(merged.expires_ms) | {"set": True})
+                siblings.append({"value": value} | expiry_field(merged.expires_ms) | {"set": True})
         elif not version.tombstone:
-            found.append(_fields_of(scope, version, is_atomic_name(name), types))
-        elif found:
-            found.append({"value": None, "deleted": True})
-    if len(found) == 1:
-        return [place | found[0]]
+            siblings.append(_fields_of(scope, version, is_atomic_name(name), types))
+        elif siblings:
+            siblings.append({"value": None, "deleted": True})
+    if len(siblings) == 1:
+        return [place | siblings[0]]
     return [
-        place | {"sibling": [number, len(found)]} | fields for number, fields in enumerate(found, 1)
+        place | {"sibling": [number, len(siblings)]} | fields
+        for number, fields in enumerate(siblings, 1)
     ]
 
 
@@ -252,8 +255,8 @@ def _decoded(scope: Scope, data: bytes, atomic: bool) -> Any:
 
 
 def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, bytes]:
-    """The storage name and the record of an entry. ``defaults`` may give ``bucket`` and ``atomic``
-    for entries that lack these fields.
+    """The storage name and the record of the entry ``found``, which is as a reader has parsed it.
+    ``defaults`` may give ``bucket`` and ``atomic`` for entries that lack these fields.
 
     Raises:
         ValueError, TypeError, ArithmeticError, RecursionError: the entry is faulty.
@@ -286,18 +289,18 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         return name, DELETED
     if is_set and value in sets.EMPTY:
         return name, DELETED
-    if (form := type(value)) in (Foreign, Decoded):
+    if (wrapper := type(value)) in (Foreign, Decoded):
         value = value.value
     wall_ms = scope.clock.wall_ms()
     expires_ms = _expires_ms(found.get("expires"), found.get("ttl"), wall_ms)
     if is_counter:
         return name, counters.imported(value, expires_ms)
-    given = None  # the stored bytes, which no encoder has checked
-    if is_set or form is not Decoded:
+    stored_bytes = None  # if the entry has these, no encoder has checked them
+    if is_set or wrapper is not Decoded:
         _check_parts(value)
-        given = sets.imported(value, scope.serializer) if is_set else stored_in(value)
-    if (data := given) is None:
-        value = value if form is Decoded else value_of(value, lenient=form is Foreign)
+        stored_bytes = sets.imported(value, scope.serializer) if is_set else stored_in(value)
+    if (data := stored_bytes) is None:
+        value = value if wrapper is Decoded else value_of(value, lenient=wrapper is Foreign)
         data = (atomic_calls.encode if atomic else _encoded)(scope, value)
     elif is_made_atomic:
         data = VALUE + data  # the stored value of an ordinary key lacks the byte for its kind
@@ -308,7 +311,7 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         data = evictable.VALUE + data[1:]
     # The time is a placeholder, because no ring stores this record as it is.
     record = single_version(time=1, value=data, expires_ms=expires_ms)
-    if given is not None or (atomic and expires_ms):
+    if stored_bytes is not None or (atomic and expires_ms):
         check_limits(name, record, wall_ms)
     return name, record
 

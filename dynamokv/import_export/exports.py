@@ -117,6 +117,7 @@ def export_to(
     export = _Export(store, selection, writer, progress)
     with writer:
         warn_of_hints(store, "export")
+        # A snapshot pauses the members' writes, so take one only if there are atomic keys to read.
         rows = OrdinaryRows(store, pace)
         if any(map(rows.has_atomic_rows, [*selection.prefixes, *export.catalogs])):
             required = not accept_no_snapshot

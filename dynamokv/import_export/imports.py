@@ -1,5 +1,11 @@
 """Imports: the entries of a file, written to a ring as they are read.
 
+An *entry* is one key with its value, as the file has it. A *row* is that key as the ring stores it:
+a storage name and a record. ``_ImportSource`` chooses a reader for the file's format, which yields
+entries, and converts those to rows. ``import_from`` passes the rows to ``RingWrites``, and
+``preview`` converts them back to entries. If the user names key columns (``schema.keys``), the file
+is a table of another database, and each of its records becomes one value.
+
 Rules:
     - The error for a faulty entry gives its position in the file. The entries before it were
       written, and the import can be repeated.
@@ -174,7 +180,7 @@ def import_from(
     if isinstance(file, str) and is_redis_url(file):
         run = partial(import_redis, store, file, bucket=bucket, atomic=atomic, ordinary=ordinary)
         run = partial(run, accept_missing=accept_missing, overwrite=overwrite, share=share)
-        return Restored("", *run(progress=progress, on_first=on_first)[:3])
+        return Restored("", *run(progress=progress, on_first=on_first)[:3])  # written/kept/expired
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite, unique=bool(schema.keys))
     rows = source.rows(Internals(store).scope, bucket, atomic, ordinary, KindCheck(store, share))
     return _write(source, rows, writes, progress, FirstEntry(on_first))
@@ -347,19 +353,19 @@ class _ImportSource:
         # Unlike ``Path.is_dir``, this raises no ``OSError``.
         is_folder = isinstance(self._file, Path) and os.path.isdir(self._file)  # noqa: PTH112
         with self._stack:
-            found = self._read_folder() if is_folder else self._read_file(atomic, ordinary)
+            entries = self._read_folder() if is_folder else self._read_file(atomic, ordinary)
             schema = self._schema
             defaults = {"bucket": bucket, "atomic": atomic}
             # An import does not create the indexes of a model. Log the commands that would.
             offer_indexes(self._items.indexes, bucket, atomic)
             if (is_dynamodb := self.format == "dynamodb") or schema.keys:
-                rows = tables.table_rows(scope, found, defaults, schema, is_dynamodb=is_dynamodb)
+                rows = tables.table_rows(scope, entries, defaults, schema, is_dynamodb=is_dynamodb)
             else:
                 if schema.expires:
-                    found = tables.with_expiry(found, schema.expires)
+                    entries = tables.with_expiry(entries, schema.expires)
                 if schema.expires != "":
-                    found = tables.without_dates(found, scope.clock.wall_ms())
-                rows = rows_of(scope, found, defaults)
+                    entries = tables.without_dates(entries, scope.clock.wall_ms())
+                rows = rows_of(scope, entries, defaults)
             if check and not (ordinary or self._is_export):
                 rows = check.passed(rows)
             for name, record, _ in rows:
@@ -415,6 +421,7 @@ class _ImportSource:
                 + (cure if may_be_export else "")
             )
         if may_be_export:
+            # An export numbers its first entries and marks its last, so that a cut is noticed.
             self._is_export, entries = positions.recognised(self._parse(content))
             return positions.unmarked(entries, accept_missing=self._accept_missing)
         return self._parse(content)

@@ -2,7 +2,8 @@
 
 Ordinary keys, atomic keys, counters and ordered items are separate, even within one bucket. A CSV
 file does not say which kind it means, so its rows become ordinary keys. In a bucket of atomic keys,
-such an import would succeed, but no read, index or feed would ever show its keys.
+such an import would succeed, but no read, index or feed would ever show its keys. (A *feed* is
+a stored queue of a bucket's changes. A *row* is a key of the file, converted to its stored form.)
 
 Rules:
     - Only a row whose kind is not *stated* is checked. The kind can be stated by an option, by a
@@ -145,7 +146,8 @@ class KindCheck:
         return ImportedKind.SET if is_set else ImportedKind.ORDINARY
 
     def _other_kinds(self, bucket: bytes, kind: ImportedKind) -> set[ImportedKind]:
-        """The kinds that the application seems to read in place of ordinary keys or items."""
+        """The kinds that the application seems to read in this bucket in place of ``kind``, which
+        is ordinary keys or items. The result is empty if ``kind`` fits the bucket."""
         if self._is_tracked(bucket):
             return {ImportedKind.ATOMIC}
         atomic = atomic_name(bucket, b"")
@@ -157,6 +159,7 @@ class KindCheck:
         return keys.union(*map(self._sample, (atomic, items, name_of(bucket, COUNTERS))))
 
     def _is_tracked(self, bucket: bytes) -> bool:
+        """Whether the bucket has an index or a feed in the ring."""
         name = catalog_name(Scope(prefix=atomic_name(bucket, b"")))
         for record in self._ring.atomic_records([name]).values():
             with suppress(UsageError):  # a malformed catalog keeps no index

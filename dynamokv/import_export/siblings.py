@@ -1,6 +1,9 @@
 """Joins the entries of a key's siblings into one record, for an import.
 
-*Siblings* are the versions that concurrent writes have left of one key.
+*Siblings* are the versions that concurrent writes have left of one key. An export file has an
+*entry*, a dict with a key and a value, for each of them. The ring stores them together in one
+*record*. ``row_of`` converts a single entry to the key's storage name and a record with one
+version, and ``rows_of`` joins those records. A key without siblings passes through as it is.
 
 Rules:
     - Each sibling is an entry of its own, so the bound on an entry's size holds however many

@@ -3,6 +3,10 @@
 With ``--key-column id``, the row ``{"id": 7, "name": "Ada"}`` becomes the key ``"7"``. With a
 ``--sort-column`` too, it becomes an ordered item under the partition key ``"7"``.
 
+A reader of the file supplies ``Entries``: pairs of a position, for errors, and the parsed row.
+``_entry`` gives each row the form that a key has in an export file, and ``row_of`` converts that to
+what the ring stores. ``NeedsOption`` is a ``ValueError`` that tells the user which option to pass.
+
 Rules:
     - The value is the whole row, with its key columns, as that store has returned it.
     - Applications compute the same keys in order to read the rows, so the form of the keys must

@@ -4,6 +4,12 @@ cqlsh first formats a text as for a terminal, with ``\\`` and ``\n``. Its CSV wr
 backslash before each quote, and since Python 3.10 before each backslash too (CASSANDRA-21131). The
 csv module cannot read this, because it takes ``\n`` for ``n``.
 
+``schema`` has what the user has said about the columns: ``keys`` and ``sort_keys`` name the columns
+of the primary key, and ``types`` has the CQL type of each column in ``--columns``, in that order.
+``Text`` is a position in the file: ``buffer`` has the unused text from the offset ``at`` on,
+``take`` uses text up, and ``read_more`` extends the buffer. ``NeedsOption`` is a ``ValueError``
+that tells the user which option to pass.
+
 Rules:
     - ``\\n`` is a line end in one file, and a backslash and a letter in another. So a cell with a
       backslash is refused, unless the user says with ``--backslashes`` which is meant.
@@ -93,12 +99,12 @@ def read_copy(
                 )
             if is_order_in_doubt:
                 is_order_in_doubt = not _proves_listed_order(cells, schema, backslashes)
-            found = _typed(names, cells, schema, backslashes)
+            values = _typed(names, cells, schema, backslashes)
             # Refuse an unquoted key such as ``1.2E+15``, which a spreadsheet has rounded.
             for name in (*(schema.keys or ["key"]), *schema.sort_keys):
-                if type(key := found[name]) is str and f'"{key}"' not in row:
+                if type(key := values[name]) is str and f'"{key}"' not in row:
                     refuse_rounded(key)
-            yield f"line {start}", found
+            yield f"line {start}", values
 
 
 def _next_row(text: Text) -> str | None:

@@ -27,7 +27,8 @@ _DECIMAL: Final = 4  # CBOR's tag for a decimal fraction
 
 
 def read_items(content: PeekableFile) -> Entries:
-    """Yield one entry for each top-level CBOR item of the file."""
+    """Yield each top-level CBOR item of a file to import, as a pair of its position for error
+    messages, and the decoded item. ``located`` adds that position to the errors of its block."""
     metered = _Metered(content)
     number = 1
     file = io.BufferedReader(metered)

@@ -1,5 +1,9 @@
 """The types of CQL, and a recursive-descent parser of their values as cqlsh prints them.
 
+A CSV file has only text, so the user of an import declares the types, as in
+``--columns 'id uuid, tags set<text>'``. ``parse_columns`` reads that option, and ``cell_value``
+then converts each cell, such as ``{'a', 'b'}``, to a Python value.
+
 Rules:
     - Only the user declares the type of a column. It is never guessed from the cells, so ``007`` in
       a text column stays text.

@@ -5,6 +5,9 @@ such as ``key``, ``value``, ``bucket`` and ``ttl``. If the user names key column
 the file is a table from another database. Each row is then a record of that table, and is yielded
 whole as a dict.
 
+``Text`` is a position in the file: ``peek_line`` and ``look_ahead`` show what follows, and ``take``
+uses it up. It limits the size of an entry, which it counts from ``begin_entry``.
+
 Rules:
     - The first row names the columns, in any letter case. The delimiter is found by trying which
       one gives that row a column ``key``.
@@ -298,6 +301,7 @@ class _Columns:
         others = {name: cell for name, cell in cells.items() if name not in self._fields}
         if entry.get("counter") is True and _COUNT.fullmatch(count := cells["value"].strip()):
             return entry | {"value": int(count)}
+        # ``Decoded`` tells the import not to read a key such as "$set" as a type tag.
         return entry | {"value": Decoded(cells.get("value", others))}
 
     def _text(self, name: str, cell: _Cell, line: int) -> str:

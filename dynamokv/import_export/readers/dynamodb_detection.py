@@ -9,8 +9,12 @@ dict. These rules decide, in this order:
 2. Without key columns, an object with ``key`` or ``value`` is an entry of dynamokv's own format. An
    object with many plain members is a map of keys to values.
 3. Otherwise the first item in an *envelope* decides: the JSON that a tool puts around its items,
-such as ``{"Items": [...]}`` (see ``dynamodb_envelopes.py``). An item without an
-   envelope counts only if the user has named key columns.
+   such as ``{"Items": [...]}`` (see ``dynamodb_envelopes.py``). An item without an envelope counts
+   only if the user has named key columns.
+
+The start of a file may end anywhere, so it is parsed step by step: ``members`` yields each name of
+an object, and ``next_value`` decodes the value that follows. Where the text ends, they raise one of
+``FAULTS``.
 """
 
 from __future__ import annotations
@@ -74,6 +78,7 @@ def _begins_with_item(start: str, *, has_key_columns: bool, may_be_map: bool) ->
     first = None
     with suppress(*FAULTS):
         first = next(envelopes.in_object(Text.of(start)), None)
+    # A model, a file of AWS's design tool NoSQL Workbench, declares the keys of its tables.
     is_workbench_model = bool(envelopes.keys)  # no other envelope declares keys
     if is_workbench_model:
         return True

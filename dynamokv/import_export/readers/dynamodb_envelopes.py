@@ -12,6 +12,8 @@ tool wraps its items in other JSON, which is called the envelope here:
     a script's dump     {"users": [ITEM, ...], "orders": [ITEM, ...]}
     no envelope         ITEM
 
+A *model* is a design that AWS's NoSQL Workbench has saved: tables with their keys and sample items.
+
 The file is streamed: ``Text`` is a position in it. ``members`` and ``parts`` move that position to
 each value of an object or an array in turn, and ``next_value`` decodes the value and moves past it.
 
@@ -137,10 +139,10 @@ class Envelopes:
             depth: the number of enclosing objects.
         """
         self._objects_seen += 1
-        number = self._objects_seen
+        object_number = self._objects_seen
         lists_before = self._lists_seen
         where = f"line {text.line}"
-        table = self.late_names.get(number, table)
+        table = self.late_names.get(object_number, table)
         decoded = dict[str, Any]()  # the members that hold no items
         last_searched = None  # the member to name in an error
         table_of_last_list = ""
@@ -161,7 +163,7 @@ class Envelopes:
                 if type(value) is str and _names_table(name, depth):
                     table = value
                     if self._lists_seen > lists_before:
-                        self.late_names[number] = table
+                        self.late_names[object_number] = table
             characters += text.entry_size
             if characters > ENTRY_CHARACTERS_MAX:
                 raise TooLarge(ENTRY_CHARACTERS_MAX)

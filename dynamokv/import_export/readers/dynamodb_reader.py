@@ -74,7 +74,8 @@ class ItemReader:
         self._envelopes = Envelopes()
 
     def survey(self, contents: Callable[[], Iterable[PeekableFile]]) -> tuple[str, ...]:
-        """Find the table, and return its key attributes if the file declares them.
+        """Find the table, and return its key attributes if the file declares them. Each call of
+        ``contents`` returns the files of the source from their start, for one pass.
 
         Raises:
             UsageError: the file lacks the chosen table, or has several of which none is chosen.

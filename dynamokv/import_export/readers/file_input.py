@@ -1,5 +1,10 @@
 """The bytes and the text of a file to import, read piece by piece with bounded memory.
 
+The readers of all formats build on this. ``content_of`` turns the caller's file into a
+``PeekableFile`` of decompressed bytes, and ``Text`` decodes those for the JSON and CSV readers.
+``rewindable`` lets an import read ahead and start again, even in a pipe. An *entry* is one key with
+its value, such as a line of JSON Lines or a row of CSV.
+
 Rules:
     - gzip and the encoding (UTF-8, UTF-16 or UTF-32) are recognised by the first bytes, so that
       they also work in a pipe. The first bytes also reveal a file that cannot be imported, such as

@@ -4,6 +4,10 @@ An *adapter* is dynamokv's backend for a library such as Django or Celery. In Re
 that of the library's own backend. In a ring, it is that of the adapter in ``dynamokv.contrib``:
 atomic keys in one bucket. The tests run both side by side.
 
+The commands that move a library's keys from Redis into a ring, or back, pass each Redis string to
+``Layout.to_ring``, or each key of the bucket to ``Layout.to_redis``. There is one subclass for each
+library.
+
 Rules:
     - No framework is imported, because the command also runs where none is installed.
     - A pickle is recognised by its first and last bytes, and is never loaded.
@@ -26,6 +30,7 @@ from dynamokv import limits
 from dynamokv.errors import UsageError
 from dynamokv.import_export.redis.django_redis import decompressed, is_compressed, without_herd
 
+# The reasons for ``LeftOut``.
 UNKNOWN_VALUE: Final = "compressed, or of an unknown serializer"
 OTHER_PREFIX: Final = "another key prefix"
 HASHED_KEY: Final = "long key, of which the ring has only a hash"

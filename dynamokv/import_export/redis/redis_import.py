@@ -1,5 +1,8 @@
 """Copies the strings of a running Redis server into a ring, under the keys that they have.
 
+``Server`` is the connection to Redis. It counts the keys that cannot be copied in ``left_out``, and
+those that vanish before they are read in ``gone``.
+
 Rules:
     - The server is only read.
     - The adapters (dynamokv's backends for libraries such as Django) do not find the keys that this
@@ -117,7 +120,7 @@ def import_redis(
             if adapter := adapter_of(key, data):
                 adapters[adapter] += 1
             if row := _row(server.left_out, scope, defaults, text, key, data, ttl):
-                first.offer(*row)
+                first.offer(*row)  # calls ``on_first``, once
                 writes.add(*row)
     writes.finish()
     _warn_of(adapters)
