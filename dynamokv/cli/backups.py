@@ -1,4 +1,10 @@
-"""Commands for backups: ``backup``, ``backups`` and ``verify``."""
+"""Commands for backups: ``backup`` (``create`` here), ``backups`` (``find``) and ``verify``.
+
+Each command has a function that declares its arguments, and one that calls ``dynamokv.backup`` and
+returns the exit status. A backup is ``consistent`` if it has a *snapshot*: all its atomic keys were
+read as of one instant. The options and the progress bar at the end of this file also serve
+``restore``, ``export`` and ``import``.
+"""
 
 from __future__ import annotations
 

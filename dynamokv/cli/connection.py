@@ -156,7 +156,7 @@ def addresses_in(ring: Sequence[str]) -> tuple[str, ...]:
 def directory_in(ring: Sequence[str]) -> Path | None:
     """The data directory, if these words are the URL or the directory of a shared member."""
     url = _url_of(ring)
-    directory = parse(url)[1].get("data_dir") if url is not None else None
+    directory = parse(url)[1].get("data_dir") if url is not None else None  # among its settings
     return None if directory is None else Path(directory)
 
 
@@ -198,7 +198,7 @@ def _opened(ring: Sequence[str], settings: dict[str, Any], *, waits: bool, any_s
         if not _are_addresses(ring) or "@" in "".join(ring):  # a password must not be split
             raise dynamokv.ConfigError(f"the ring must be 'host:port', not {' '.join(ring)!r}")
         return dynamokv.connect(ring, **settings)
-    is_member, in_url = parse(url)
+    is_member, in_url = parse(url)  # whether it names a data directory, and the URL's settings
     if is_member:
         settings["shared"] = "attach"
         settings.setdefault("timeout", in_url.get("timeout", CONNECT_SECONDS))
@@ -217,7 +217,8 @@ def _of_site(
     waits: bool,
     any_site: bool,
 ) -> Store:
-    """Like ``_opened``, but with the loaded settings of a Django project (``site.py``)."""
+    """Like ``_opened``, but with the loaded settings of a Django project. ``site.py`` calls such a
+    project a *site*, which has nothing to do with the second site of ``any_site``."""
     timeout = settings.pop("timeout", CONNECT_SECONDS)
     settings.setdefault("serializer", None)  # the application's serializer may load pickles
     if isinstance(config, dynamokv.ClientConfig):

@@ -1,4 +1,9 @@
-"""Commands that open a member's data files directly: ``inspect`` and ``abandon``."""
+"""Commands that open a member's data files directly: ``inspect`` and ``abandon``.
+
+``inspect`` prints files of the storage engine as text, and fails if one is damaged. ``abandon`` is
+for a stopped member whose damaged rows no other owner can repair. Reads of those rows fail until
+the operator gives them up with this command.
+"""
 
 from __future__ import annotations
 

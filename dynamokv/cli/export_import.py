@@ -1,5 +1,10 @@
 """The commands ``export`` and ``import``.
 
+They check their options, and call a function of ``dynamokv.backup``. ``export`` writes the keys of
+a ring or a backup to a file. ``import`` loads a file, or the strings of a Redis server. With
+``--for ADAPTER``, either command instead copies the keys of one library, such as Django's cache,
+between Redis and the *adapter*, which is dynamokv's backend for that library.
+
 Rules:
     - The ending of a file's name gives its format. A final ``.gz`` is skipped, so ``a.csv.gz`` is
       CSV. A file with an unknown ending is imported as ``json``, which includes JSON Lines.

@@ -1,5 +1,8 @@
 """The command ``feed``: lists, creates, follows and drops the change feeds of atomic buckets.
 
+A *feed* keeps each committed change of a bucket in a few stored queues. The changes that wait there
+are its *backlog*. If that outgrows its limit, the feed is *lost*: it lacks changes.
+
 A *follower* reads a feed's changes in batches. It acknowledges each batch, which removes the batch
 from the feed's queues. The action ``follow`` is a follower that prints the changes.
 
@@ -187,7 +190,7 @@ def _batches(
     """Yield the batches of a follower, and keep trying during outages. Asking for the next batch
     acknowledges the previous batch."""
     has_failed = False
-    is_draining = until_empty
+    is_draining = until_empty  # the feed may be empty now, so do not wait for a batch
     while not reader_is_gone():
         try:
             batch = follower.get(0 if is_draining else IDLE_SECONDS)

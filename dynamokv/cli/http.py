@@ -16,7 +16,8 @@ from dynamokv.errors import ConfigError
 
 @contextmanager
 def serving(store: Any, host: str, port: int, *, details: bool) -> Iterator[str]:
-    """Serve a ``Monitor`` of the store in threads of its own. Yields its address."""
+    """Serve the health probes of the store in threads of their own, and yield the server's URL.
+    With ``details``, the WSGI application ``Monitor`` also serves metrics and a status page."""
     kind, shown = (_Server6, f"[{host}]") if ":" in host else (_Server, host)
     try:
         server = make_server(host, port, Monitor(store, details=details), kind, _Quiet)

@@ -25,10 +25,10 @@ def advice_on_functions(client: connection.Store, arguments: argparse.Namespace)
     except UsageError as error:
         with suppress(QuorumError, Overloaded):
             bucket = client.atomic(fsencode(arguments.bucket), timeout=PAGE_MS / 1000)
-            for it in bucket.indexes() if arguments.atomic else ():
+            for index in bucket.indexes() if arguments.atomic else ():
                 # An index by a function has no ``definition``, because the function is not stored.
-                if it.definition is None and it.state != "dropping":
-                    error.args = (f"{error}. {no_function(it.name)}",)
+                if index.definition is None and index.state != "dropping":
+                    error.args = (f"{error}. {no_function(index.name)}",)
                     break
         raise
 

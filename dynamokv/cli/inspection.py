@@ -219,16 +219,16 @@ def _copy_rows(owner: dict[str, Any]) -> list[Sequence[str]]:
         # A counter is stored as several versions, and the field ``part`` names the role of each,
         # such as "share" for one writer's increments or "reset" for a delete. For a counter, the
         # owner's row sums up all parts, and a row for each part follows.
-        ends = [it["expires"] for it in versions if it["part"] != "reset"]
-        whole = {
+        expiries = [it["expires"] for it in versions if it["part"] != "reset"]
+        whole_counter = {
             "state": owner["state"],
             "bytes": sum(it["bytes"] for it in versions),
-            "expires": None if None in ends else max(ends, default=None),
+            "expires": None if None in expiries else max(expiries, default=None),
         }
         # A reset stays in effect after it has expired, so its state and expiry are not shown.
-        resets = {"state": "-", "expires": None}
-        parts = [it | resets if it["part"] == "reset" else it for it in versions]
-        versions = [versions[0] | whole, *parts]
+        without_state = {"state": "-", "expires": None}
+        parts = [it | without_state if it["part"] == "reset" else it for it in versions]
+        versions = [versions[0] | whole_counter, *parts]
     rows: list[Sequence[str]] = [
         (
             f"  {it.get('part', 'sibling')}" if number else owner["address"],

@@ -95,6 +95,7 @@ class KeyKinds:
             kind: {it["state"] for it in self._handle(kind).explain(self._key)["owners"]}
             for kind in self._buckets
         }
+        # An owner's state is "held" while a transaction has locked the key there.
         alive = self._kinds_with(lambda kind: bool(states[kind] & {"value", "held"}))
         known = self._kinds_with(lambda kind: bool(states[kind] - {"missing", "unknown"}))
         self._choose(alive or known[:1])
@@ -133,6 +134,8 @@ class KeyKinds:
         return found
 
     def _fail_search(self, error: Exception) -> None:
+        """Raise this error of an outage. With ``--consistency``, return instead, so that the key
+        counts as ordinary."""
         if self._arguments.consistency is None:
             print(
                 "dynamokv: the key's kind cannot be found out: to skip that, pass --ordinary, "

@@ -71,7 +71,7 @@ def put_atomic(bucket: AtomicBucket[Any], key: bytes, value: object, ttl_ms: int
         large = LargeBucket(ring.adapter_bucket(bucket_name), is_lasting=head.is_lasting)
         (large.evicting if head.is_evictable else large).put(key, value, ttl=ttl_ms / 1000 or None)
     if head is not None:
-        LargeBucket(bucket).sweep(key)
+        LargeBucket(bucket).sweep(key)  # deletes the parts of the old value
 
 
 def delete_atomic(bucket: AtomicBucket[Any], key: bytes) -> bool:

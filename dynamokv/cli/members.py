@@ -75,11 +75,12 @@ def plan(arguments: argparse.Namespace) -> int:
     lines = [f"{moves['moving']} of {moves['of']} copies would move", *_receivers(moves)]
     lines += [*_sizes(moves), _assumptions(moves["assumes"], joining=arguments.joining > 0)]
     lines += moves["caveats"]
-    if later := moves.get("regrouping"):
-        count = later["moving"]
-        sets = later["owner_sets"]
+    # A regrouping moves partitions so that more of them have the same owners.
+    if regrouping := moves.get("regrouping"):
+        count = regrouping["moving"]
+        sets = regrouping["owner_sets"]
         lines.append(f"regrouping would move {count} more, and leave {sets} sets of owners")
-        lines += _receivers(later)
+        lines += _receivers(regrouping)
     show(arguments, "\n".join(lines), moves)
     return 0
 
@@ -192,6 +193,7 @@ def recover_arguments(parser: argparse.ArgumentParser) -> None:
 
 def recover(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.address], waits=False) as store:
+        # For each lost member: the name to pass to ``store.recover``, and the name to print.
         lost = {name: name for name in arguments.lost} or _lost_members(store)
         done = "the ring has its majorities, and needs no recovery: nothing was changed"
         if lost:

@@ -53,6 +53,7 @@ def value(
             kinds = {_option_for(name) for name in reader.names(selection)}
             choose_kind(arguments, key, [it for it in KindOption if it in kinds])
         found = absent
+        # If one kind has the key, ``choose_kind`` has set that kind's option in ``arguments``.
         if named_kind(arguments):
             found = _read(reader, serializer, arguments, key, absent)
         if found is absent:
@@ -74,7 +75,7 @@ def _read(
     if arguments.ordered is not None:
         scope = scope.ordered(arguments.ordered)
     record = reader.record_of(scope.name(key))
-    if bucket and record and set_in(record, scope.clock.wall_ms()).state.adds:
+    if bucket and record and set_in(record, scope.clock.wall_ms()).state.adds:  # a set with items
         return saved.sets(bucket).get(key, absent)
     found = _bucket_in(saved, arguments).get(key, absent)
     note_siblings(key, record, "the command export lists them")
@@ -93,7 +94,7 @@ def listed(
             keys = _bucket_in(SavedRing(reader, CBOR), arguments, keep_all).keys(prefix)
             found = _within((it.encode() if isinstance(it, str) else it for it in keys), **span)
         if arguments.reverse:
-            found = reversed(deque(found, arguments.limit))
+            found = reversed(deque(found, arguments.limit))  # keeps only the last ``limit`` keys
         yield _with_hint(found, reader, arguments)
 
 

@@ -1,4 +1,9 @@
-"""The lines of ``status`` about change feeds: the size and age of each backlog, and warnings."""
+"""The lines of ``status`` about change feeds: the size and age of each backlog, and warnings.
+
+A *feed* keeps each committed change of an atomic bucket until a consumer, its *follower*, has
+acknowledged the change. The waiting changes are its *backlog*, and ``share`` is the backlog's size
+as a fraction of ``max_backlog``. Beyond that limit the feed is *lost*: it lacks changes.
+"""
 
 from __future__ import annotations
 
@@ -42,15 +47,15 @@ def feeds_table(feeds: Sequence[FeedInfo]) -> list[str]:
 
 
 def _warnings(feeds: Sequence[FeedInfo]) -> Iterator[str]:
-    for it in feeds:
-        subject = subject_of(it.bucket, it.name)
-        if it.state == "lost":
-            yield f"{subject} is lost: {how_to_start_again(it)}"
-        elif is_behind(it):
+    for feed in feeds:
+        subject = subject_of(feed.bucket, feed.name)
+        if feed.state == "lost":
+            yield f"{subject} is lost: {how_to_start_again(feed)}"
+        elif is_behind(feed):
             yield (
-                f"{subject} is {duration(it.age)} behind, at {it.share:.0%} of the backlog at "
+                f"{subject} is {duration(feed.age)} behind, at {feed.share:.0%} of the backlog at "
                 "which it is lost: start or speed up its followers, or if nobody needs it, run "
-                f"`python -m dynamokv feed RING drop {_words(it)}`"
+                f"`python -m dynamokv feed RING drop {_words(feed)}`"
             )
 
 

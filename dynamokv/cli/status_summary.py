@@ -17,6 +17,7 @@ from dynamokv.runtime.reports.replication_factor import copies_now, differs_from
 from dynamokv.wire.status import Status
 
 MetricsById = dict[str, dict[str, Any]]
+"""The result of ``metrics()`` of each member that has answered, by the member's id."""
 
 
 def summary(status: Status, metrics: MetricsById) -> list[str]:

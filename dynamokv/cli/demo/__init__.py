@@ -4,6 +4,10 @@ dies. A fourth process joins at the end, to show a sloppy quorum.
 The demo prints statements about the ring, such as "no write failed", and verifies each before
 printing it. The first statement that does not hold ends the demo with status 1. All files are in
 one temporary folder, which is removed at the end.
+
+``story.step`` begins a numbered step, ``story.say`` prints a line, and ``story.check`` prints a
+statement or raises if it does not hold. ``member.call(name, ...)`` runs the method of that name of
+``DemoWorker`` in the member's process, and returns its result as a dict.
 """
 
 from __future__ import annotations
