@@ -1,5 +1,9 @@
 """The state of a simulated disk, kept twice: as processes see it, and as it is durable.
 
+``SimulatedDisk`` keeps its files and directories in an ``Image``. After a simulated power cut, a
+test has to find all that was synced, and only some of the rest. So the image also remembers each
+unsynced change.
+
 Invariants:
 
 - ``visible`` is ``durable`` plus all changes, in order. The exception is a file whose sync has

@@ -6,6 +6,9 @@ simulated classes have the same base classes and methods as the real classes, so
 under test accepts them.
 
 A member's object stays valid when its process is restarted.
+
+A simulated process has a ``core``, which is the protocol's state machine, and a member's process
+also has a ``committer``, which writes to its store. ``Scope`` holds a handle's defaults for calls.
 """
 
 from __future__ import annotations

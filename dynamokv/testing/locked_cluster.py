@@ -85,7 +85,7 @@ class LockedCluster:
     @contextmanager
     def silently(self) -> Iterator[None]:
         """Links that break within this block send no notice. Peers learn of the break only from
-        missing heartbeats."""
+        missing heartbeats, so the network's delay until a break is noticed is longer meanwhile."""
         network = self.cluster.network
         network.notice_ns = SILENCE_NOTICED_NS
         try:

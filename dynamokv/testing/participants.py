@@ -44,6 +44,7 @@ class Participants:
             return tuple(self.started)
         newest = max(topologies, key=lambda topology: topology.epoch)
         ids = {member.node_id for member in newest.members}
+        # A process without a topology is still joining.
         return tuple(
             node
             for node, state in zip(self.started, states, strict=True)

@@ -471,6 +471,7 @@ class Ring(Closing):
         that, so give up silently after ``HEAL_SECONDS``."""
 
         def have_copied() -> bool:
+            # ``due_regions`` are those that have enough members, and have yet to begin copying.
             records = [node.session.process.state.ring.topology for node in self.nodes]
             return not any(
                 due_regions(record, record.region_of.keys())

@@ -449,7 +449,10 @@ class SimulatedCaller:
     def manage(
         self, action: m.Management, names: Sequence[str], timeout: float | None, **options: Any
     ) -> Generator[None, None, dict[str, Any]]:
-        """Run a management call. Yields after each event, so that other tasks can run."""
+        """Run a management call. Yields after each event, so that other tasks can run.
+
+        ``management.change`` is a generator too. It yields what to wait for, and is sent the reply.
+        """
         topology = self.state.ring.topology
         members = [None if topology is None else named(topology, name) for name in names]
         shown = [
@@ -473,6 +476,8 @@ class SimulatedCaller:
             raise
 
     def _wait(self, wait: management.TicketWait) -> Generator[None, None, m.Message | None]:
+        """Run events until the request with the number ``wait.ticket`` is answered, and return the
+        reply. Returns None after ``wait.seconds``, so a wait without a ticket is a pause."""
         process = self._process
         cluster = self._run.cluster
         end_ns = cluster.now_ns + math.ceil(wait.seconds * SECOND)

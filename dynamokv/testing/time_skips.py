@@ -73,6 +73,9 @@ def advance(
 
 
 def _skip_to(run: LockedCluster, time: float, renewed: list[Lease]) -> None:
+    """Skip to this virtual time. The ``renewed`` leases of locks are first extended as if their
+    holders had renewed them at that time."""
+
     def is_prepared() -> bool:
         are_renewed = all(lease.renewed_at >= time for lease in renewed)
         return are_renewed and run.cluster.network.is_quiet()

@@ -4,7 +4,8 @@ A simulation can only find the bugs of the code that it runs. So a process has t
 protocol's state machine, and the real *executor*, which carries out the effects that the core
 returns. Only the transport, the disk and the event loop are simulated. This module simulates the
 loop. A *round* is one pass of that loop. A *ticket* is the number that matches a reply to its
-request.
+request. A *worker* is a process that runs no member itself, and uses that of another process on its
+host.
 
 Rules:
 
@@ -388,6 +389,8 @@ class Process:
                 action()
 
     def _end_round(self) -> None:
+        """Start the round's writes and send its frames. Set a timer for the core's next deadline,
+        unless one is set for that time or earlier."""
         self.executor.flush()
         self._deadline = deadline = self.core.next_deadline()
         if deadline < self._timer_for:
