@@ -66,7 +66,7 @@ def imported_engine(value: Any) -> Any:
     try:
         found = load()
     except Exception as error:  # the module's own code may raise anything
-        raise_interrupt(error)
+        raise_interrupt(error)  # raises it again if it came from a signal handler
         raise ValueError(
             f"{word!r} cannot be imported ({type(error).__name__}: {error}): check the name, and "
             "that its package is installed or on PYTHONPATH"

@@ -546,6 +546,8 @@ class NodeConfig(CommonConfig):
     own to join the other, it moves all files of the directory to the folder ``removed``."""
 
     def __post_init__(self) -> None:
+        # Keep these two as they were given, because parsing hides whether there was an address,
+        # and whether the seeds had ports.
         address = self.address
         seeds = _listed(self, "seeds")
         sources = _parse_fields(self, _NODE_PARSERS)
@@ -817,10 +819,10 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
             f"keeps that many copies{each}. Lower it, or set n to that of the ring",
         )
     host = split_address(config.address)[0]
-    is_open = not (config.insecure or config.has_keys)
+    needs_loopback = not (config.insecure or config.has_keys)
     if host == AUTO and not config.seeds:
         yield ["address"], "address 'auto' needs seeds, from which the member finds its address"
-    if host == AUTO and is_open and (remote := _remote_seeds(config)):
+    if host == AUTO and needs_loopback and (remote := _remote_seeds(config)):
         yield (
             ["seeds"],
             f"the seed {remote[0]} is on the network, and this member has no secret: set "
@@ -828,7 +830,7 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
             "every host, or pass insecure=True if everyone on that network may read and write "
             "everything",
         )
-    if host != AUTO and is_open and not is_loopback(host):
+    if host != AUTO and needs_loopback and not is_loopback(host):
         yield (
             ["address"],
             f"address {config.address} is reachable from other machines and this member has no "

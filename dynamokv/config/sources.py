@@ -163,8 +163,13 @@ def refuse_unknown(
     of_members: Collection[str] = (),
 ) -> None:
     """Raise ``ConfigError`` for the first unknown name, with advice or the nearest known name.
-    ``of_members`` has the settings of a member, so that the error can explain why a client lacks
-    one of them."""
+
+    Args:
+        kind, tail: text for the message: "unknown {kind}{name}...{tail}".
+        as_variables: show names as environment variables.
+        of_members: the settings of a member, so that the error can explain why a client lacks one
+            of them.
+    """
 
     def shown(name: str) -> str:
         return f"{ENV_PREFIX}{name.upper()}" if as_variables else name

@@ -5,6 +5,10 @@
     dynamokv://host1:7401,host2:7401?cluster=shop     a client of these members
     dynamokv:///var/lib/ring?seeds=host1:7401         the shared member of this directory
 
+A *shared member* runs in one process of a host, and serves all processes that name its data
+directory. ``parse`` splits a URL into settings as text, and explains the usual typing mistakes.
+``load`` turns those settings into a configuration.
+
 Rules:
     - No error repeats the URL, because it may hold a secret.
     - A secret anywhere but in the parameter ``secret`` is refused. After a mistyped separator it
@@ -71,21 +75,21 @@ class Url(NamedTuple):
 def load(url: str, settings: Mapping[str, Any]) -> tuple[ClientConfig | NodeConfig, float | None]:
     """The configuration that a URL and further settings give, and the seconds to wait for the ring
     (None if neither sets a timeout). Raises ``ConfigError`` if a setting is invalid."""
-    is_member, found = parse(url)
+    is_member, chosen = parse(url)
     if any(name in settings for name in _SECRETS):
-        found = {name: value for name, value in found.items() if name not in _SECRETS}
-    found.update(with_one_timeout(settings))
+        chosen = {name: value for name, value in chosen.items() if name not in _SECRETS}
+    chosen.update(with_one_timeout(settings))
     kind = NodeConfig if is_member else ClientConfig
     known = {"config", "timeout", *(field.name for field in fields(kind))}
     role = "member" if is_member else "client"
     of_members = [field.name for field in fields(NodeConfig)]
-    refuse_unknown(found, known, f"option of a {role}: ", of_members=of_members)
-    source = found.pop("config", None)
-    timeout = found.pop("timeout", None)
+    refuse_unknown(chosen, known, f"option of a {role}: ", of_members=of_members)
+    source = chosen.pop("config", None)
+    timeout = chosen.pop("timeout", None)
     if not is_member:
-        return ClientConfig.load(source, **found), timeout_of(timeout)
-    member = NodeConfig.load(source, **found)
-    if not member.shared and "shared" not in found:
+        return ClientConfig.load(source, **chosen), timeout_of(timeout)
+    member = NodeConfig.load(source, **chosen)
+    if not member.shared and "shared" not in chosen:
         # A member from a URL is shared by default. The default is applied after loading, so that it
         # does not override ``shared=attach`` in the environment or the file.
         member = NodeConfig.load(member, shared=True)
