@@ -140,7 +140,7 @@ class YcsbLoad(Load):
         self._inserted: list[str] = []
         self._new_numbers = itertools.count(random.getrandbits(63))  # Other processes insert too.
         self._rank = zipfian(records if workload == "D" else RANKS)
-        mix = list(Counter(MIXES[workload]).elements()) * 10
+        mix = list(Counter(MIXES[workload]).elements()) * 10  # 1,000 calls in these proportions
         random.shuffle(mix)
         calls = {
             "read": self._read,
