@@ -47,9 +47,9 @@ class IdentityRows:
         That is so if the disk has lately refused a write, or if the set of partitions in doubt has
         changed.
         """
-        due = not self.state.health.writable or self.state.node_id in self.state.peers.full
+        was_refused = not self.state.health.writable or self.state.node_id in self.state.peers.full
         # ``doubt.rows()`` is empty unless the partitions in doubt differ from the stored list.
-        return not self.is_written and (due or bool(self.state.health.doubt.rows()))
+        return not self.is_written and (was_refused or bool(self.state.health.doubt.rows()))
 
     def write(self, *, clean: bool = False) -> e.Write:
         """Write the identity row and the partitions in doubt; ``clean`` marks a clean shutdown."""
@@ -59,8 +59,8 @@ class IdentityRows:
         # were last used, which is read from the ceiling. So the clean shutdown of such a member
         # raises the ceiling to the wall clock. Other members do not, so that a wrong wall clock is
         # not carried into their next run.
-        used = time_at(state.clock.wall_ms()) if len(state.ring.member_ids) == 1 else 0
-        ceiling = max(state.hybrid.last, used if clean else state.dots.next_ceiling())
+        used_at = time_at(state.clock.wall_ms()) if len(state.ring.member_ids) == 1 else 0
+        ceiling = max(state.hybrid.last, used_at if clean else state.dots.next_ceiling())
         identity = Identity(state.node_id, state.dots.actor, clean, ceiling)
         row = row_keys.IDENTITY_ROW, identity.encode()
         rows = state.reader.stage([row, *state.health.doubt.rows()])
@@ -88,12 +88,14 @@ class IdentityRows:
         if state.saved_trees.stop():
             return [e.Write(e.NO_ROWS, event, event)]
         identity = self.write(clean=True)
-        kept = state.reader.stage(state.rows_at_shutdown())
-        return [identity._replace(rows=Staged([*identity.rows, *kept]))]
+        for_next_run = state.reader.stage(state.rows_at_shutdown())
+        return [identity._replace(rows=Staged([*identity.rows, *for_next_run]))]
 
     def on_amnesia(self) -> list[Effect]:
-        """The store lacks a write that this node has made: make a new actor id durable."""
-        # The actor id may also change without a lost write. That needs no warning.
+        """Make a new actor id durable, and warn if the cause is *amnesia*: the store lacks a write
+        that this node has made."""
+        # The actor id may also change without a lost write. ``on_actor_written`` then returns
+        # False, and no warning is needed.
         if not self.state.dots.on_actor_written():
             return [self.write()]
         self.state.counters["amnesia"] += 1

@@ -87,15 +87,20 @@ class OwnRowRepair:
         held = [p for p in range(topology.partitions) if state.ring.holds(p) and p not in emptied]
         self._report_to_anti_entropy(held, quarantined)
         # These ranges stay quarantined: the partitions, and the votes if memory lacks them too.
-        waiting = list(map(row_keys.partition_range, held))
-        lost = _without(quarantined, [*waiting, _VOTES] if self._ballots.forgot else waiting)
-        if not lost or not state.health.writable or now < self._retry_at:
+        partition_ranges = list(map(row_keys.partition_range, held))
+        to_restore = _without(
+            quarantined, [*partition_ranges, _VOTES] if self._ballots.forgot else partition_ranges
+        )
+        if not to_restore or not state.health.writable or now < self._retry_at:
             return []
         self._retry_at = now + RETRY_SECONDS
-        rows = [(key, value) for key, value in self._rows(topology) if _has(lost, key)]
+        rows = [(key, value) for key, value in self._rows(topology) if _has(to_restore, key)]
         # Write the identity row first, so that it is durable no later than the other rows.
-        first = [self._write_identity()] if _has(lost, row_keys.IDENTITY_ROW) else []
-        return [*first, Write(state.reader.stage(rows), OwnRowsStored(lost), synced=True)]
+        identity_write = [self._write_identity()] if _has(to_restore, row_keys.IDENTITY_ROW) else []
+        return [
+            *identity_write,
+            Write(state.reader.stage(rows), OwnRowsStored(to_restore), synced=True),
+        ]
 
     def on_stored(self, event: OwnRowsStored) -> list[Effect]:
         """Lift the quarantine, now that the rows are durable.

@@ -1,7 +1,8 @@
 """Request versions: a replica serves a request only if both sides name the same owners.
 
 Otherwise a quorum of the old owners and one of the new owners might not overlap. The node wraps the
-handlers of requests to replicas in ``RequestGate.serve``.
+handlers of requests to replicas in ``RequestGate.serve``. The *topology* is the agreed record of
+the members and of each partition's owners, and its *epoch* is its number.
 
 A partition's *version* is the epoch of the topology that last changed its owners. A request carries
 one number, the highest such version in its sender's topology. If the replica's own topology is
@@ -25,8 +26,8 @@ Rules:
       and the comparison cannot miss a write whose acknowledgement is still to come.
     - A vote for the next topology waits for the disk too. The new vote overwrites the stored vote
       for the present topology. Until the present topology is stored, that old vote may be its only
-      durable copy. Comparisons and votes also wait while the holder of a read lease or a loan may
-      still serve values that it cached before a move.
+      durable copy. Comparisons and votes also wait while a process may still serve values that it
+      cached before a move: an owner under a read lease, or another process under a loan.
     - Records of keys are accepted only from members. Once a member is removed, the ring collects
       tombstones without waiting for it. So its records could bring deleted values back, or be
       mistaken for writes that were already deleted.
@@ -217,7 +218,8 @@ class RequestGate(Mechanism):
         self._fetching = (0, 0.0)
 
     def serve(self, handler: Handler) -> Callable[[bytes, Any], list[Effect]]:
-        """The handler, behind the gate's checks."""
+        """The handler, behind the gate's checks. A request's *budget* is the time for which its
+        sender waits."""
         state = self.state
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
@@ -272,9 +274,9 @@ class RequestGate(Mechanism):
 
     def fetch(self, peer: bytes, epoch: int) -> list[Effect]:
         """A peer has refused a request, because it knows this epoch: ask for its topology, once."""
-        asked, until = self._fetching
+        asked_epoch, repeat_at = self._fetching
         now = self.state.clock.monotonic()
-        if epoch <= self.state.ring.epoch or (epoch <= asked and now < until):
+        if epoch <= self.state.ring.epoch or (epoch <= asked_epoch and now < repeat_at):
             return []
         self._fetching = epoch, now + limits.UPKEEP_SECONDS
         return [Send(peer, self.state.features.topology_request)]

@@ -177,6 +177,7 @@ class Moving(NamedTuple):
     quorums: list[tuple[set[NodeId], int]]
 
     def are_enough(self, members: Set[bytes]) -> bool:
+        """Whether these members include a write quorum of the next owners in each region."""
         return all(len(owners & members) >= needed for owners, needed in self.quorums)
 
 
@@ -194,7 +195,7 @@ class Changes:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         attendance: who is up, and who has said that it stops.
         departures, removals: which members in memory have ended, and which members with a data
-        directory have been away too long.
+            directory have been away too long.
         hint_reports: which leaving members still hold hints.
         rooms: how much each member stores, and may store.
     """
@@ -215,7 +216,8 @@ class Changes:
         # names the epoch at which the move began. A report of "complete" names the partition's
         # version.
         self._reports: dict[int, dict[bytes, int]] = {}
-        # Since when this node is the first voter that is up; -inf once it leads.
+        # Since when this node is the first voter that is up: inf while it is not, and -inf once it
+        # leads.
         self._first_since = math.inf
         # Who is up, and who has announced a stop: a permanent one (``exiting``), or a restart
         # (``pausing``).
@@ -366,8 +368,8 @@ class Changes:
             else:
                 after = changed
                 steps += wanted.steps
-        # Each finder gets the record with all steps so far (``after``), the present record, and the
-        # time.
+        # Each finder is a generator that yields the steps which it finds due. It gets the record
+        # with all steps so far (``after``), the present record, and the time.
         finders = (
             self._ended_or_silent,
             self._overdue,
@@ -434,20 +436,21 @@ class Changes:
         phase wait for each other for a while, so that a single record advances them all.
         """
         may_wait = now - self._phase_at < (HURRIED_SECONDS if self._is_hurried else READY_SECONDS)
-        found = self._next_phases(after, topology, now, may_wait=may_wait)
-        if aborted := found[NextPhase.ABORTED]:
+        by_phase = self._next_phases(after, topology, now, may_wait=may_wait)
+        if aborted := by_phase[NextPhase.ABORTED]:
             yield lambda record: record.aborted(aborted)
-        if postponed := found[NextPhase.POSTPONED]:
+        if postponed := by_phase[NextPhase.POSTPONED]:
             yield lambda record: record.postponed(postponed)
-        joint = found[NextPhase.JOINT]
-        settled = found[NextPhase.SETTLED]
-        incomplete = len(found[NextPhase.INCOMPLETE])
-        copying = len(joint) + len(found[NextPhase.COPYING])
+        joint = by_phase[NextPhase.JOINT]
+        settled = by_phase[NextPhase.SETTLED]
+        incomplete = len(by_phase[NextPhase.INCOMPLETE])
+        copying = len(joint) + len(by_phase[NextPhase.COPYING])
         # Enough have caught up to be worth a record.
         enough = len(joint) >= min(copying, topology.partitions / READY_SHARE) or not may_wait
         # The next batch also waits until the partitions that are joint already can settle.
         is_batch_ready = (enough or settled) and not incomplete
         if is_batch_ready or not may_wait:
+            # Limit how many are joint at a time. The ``incomplete`` ones stay joint.
             if not self._is_hurried:
                 joint = joint[: max(JOINT_MIN, topology.partitions // JOINT_SHARE) - incomplete]
             if joint and enough:
@@ -465,7 +468,7 @@ class Changes:
         # not just a quorum of them. So each write keeps its number of copies.
         staying = self.state.member_ids_up() - self.state.peers.full if may_wait else set()
         moving_of = cache(partial(_moving, topology))  # many partitions have the same owners
-        found = {phase: list[int]() for phase in NextPhase}
+        by_phase = {phase: list[int]() for phase in NextPhase}
         for partition, move in enumerate(topology.moves):
             version = topology.versions[partition]
             # A recovery or a change of n in the same record may have ended the move.
@@ -480,8 +483,8 @@ class Changes:
             else:
                 complete = self._reported(partition, version)
                 phase = self._after_joint(moving, complete, staying, now)
-            found[phase].append(partition)
-        return found
+            by_phase[phase].append(partition)
+        return by_phase
 
     def _possible_owners(self, after: RingRecord, topology: RingRecord, now: float) -> set[NodeId]:
         """Members that may get partitions. A member that owns nothing is left out if it has been
@@ -511,6 +514,9 @@ class Changes:
     ) -> NextPhase:
         """The next phase of a joint partition. It settles if the copies of enough next owners are
         complete. It returns to copying if requests would wait for a silent next owner.
+
+        ``complete`` has the members that have reported a complete copy. The move waits for each
+        next owner in ``staying``, even if a quorum is complete without it.
         """
         new, following, _ = moving
         if complete >= new | (staying & following) and moving.are_enough(complete):
@@ -547,7 +553,7 @@ class Changes:
         # just ends.
         if replaced := [partition for partition in next_owners if after.moves[partition]]:
             yield lambda record: record.aborted(replaced)
-        if begun := {p: it for p, it in next_owners.items() if it != after.owners[p]}:
+        if begun := {p: owners for p, owners in next_owners.items() if owners != after.owners[p]}:
             yield lambda record: record.begun(begun)
 
     def _gone(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
@@ -611,7 +617,9 @@ def _is_hurried(record: RingRecord, presence: Presence) -> bool:
     # made the only owner. But that is never done if ``n`` or the number of members is at most two.
     if min(record.n, len(record.members)) <= 2 or len(presence.up) == len(record.members):
         return False
-    return any(len(it) == 2 and not presence.up.issuperset(it) for it in set(record.owners))
+    return any(
+        len(owners) == 2 and not presence.up.issuperset(owners) for owners in set(record.owners)
+    )
 
 
 def _with_too_few_owners(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:

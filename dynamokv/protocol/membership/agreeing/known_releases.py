@@ -13,8 +13,9 @@ loads at its start. ``RingLevel`` calls ``store`` once a second, and uses ``of_a
 Rules:
     - The row is written only while the ring's level can still rise.
     - A stored level may be outdated, because its member may have been rolled back since. So it is
-      used only for a member that is down. Even then, most voters must be up, and this member must
-      not have just started: otherwise the other member may be running, and only not be connected.
+      used only for a member that is down. Even then, most voters (the members that choose the ring
+      record) must be up, and this member must not have just started: otherwise the other member may
+      be running, and only not be connected.
     - A row that cannot be read counts as empty, which is safe: at worst it delays the rise of the
       ring's level.
 """

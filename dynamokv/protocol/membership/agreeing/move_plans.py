@@ -1,8 +1,9 @@
 """The leader's plan of moves: when it plans again, and which of its moves begin.
 
-A *plan* says which partitions should move to which owners. The leader needs one for each record
-that it may propose, but planning blocks the event loop, and so delays requests. So this module
-caches the plan, and the leader calls ``due`` for the moves that begin now.
+A *plan* says which partitions should move to which owners. The leader, the member that proposes
+changes of the ring record, needs a plan for each record that it may propose, but planning blocks
+the event loop, and so delays requests. So this module caches the plan, and the leader calls ``due``
+for the moves that begin now.
 
 A plan follows from the ring record and from a ``Presence``, which says which members are up, which
 are about to stop, and which are ``crowded`` (have no room for another partition). Only the moves
@@ -63,8 +64,8 @@ class _Plan(NamedTuple):
         """The plan's moves, for the partitions that have not changed since the plan was made."""
         old = self.record
         return {
-            p: following
-            for p, following in self.moves.items()
+            p: next_owners
+            for p, next_owners in self.moves.items()
             if (record.owners[p], record.moves[p]) == (old.owners[p], old.moves[p])
         }
 
@@ -107,6 +108,7 @@ class MovePlans:
             if record.partitions >= STEPWISE_PARTITIONS and not has_stepped:
                 self.under_way = self._make(record, ledger, presence, now)
                 return {}
+            # ``plan_in_room`` is a generator, which ``at_once`` runs to its end.
             plan = _Plan(record, presence, now, at_once(plan_in_room)(record, ledger, presence))
             self._last = plan
         # ``admit`` returns the moves that may begin now, and books their space in the ledger.
@@ -124,7 +126,7 @@ class MovePlans:
         self._in_vain = (None, None)
         self.under_way = None
         self._has_stepped = True
-        yield
+        yield  # so that the leader's last ``next`` does not raise ``StopIteration``
 
 
 def _is_calm(record: RingRecord, presence: Presence) -> bool:

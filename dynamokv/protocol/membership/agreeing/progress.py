@@ -3,8 +3,9 @@ what blocks it.
 
 A move of partitions can take hours, or wait forever for a member that is down. The operator has to
 tell these cases apart, and has to know what to do about a move that waits. The functions only read
-the member's ``Lifecycle``. A move copies a partition from its owners to its ``next_owners``. A
-*lost* member is one that the ring has given up, and nothing is copied from it.
+the member's ``Lifecycle``, which holds its membership state. A move copies a partition from its
+owners to its next owners, which the code calls ``following``. A *lost* member is one that the ring
+has given up, and nothing is copied from it.
 
 Rules:
     - Moves that are *waiting*, and so are not in the topology yet, count like those that have
@@ -51,8 +52,8 @@ _WRONG_CLOCK: Final = (
 )
 
 type _ByRole = defaultdict[tuple[NodeId, bool], set[NodeId]]
-"""Maps (member, whether it gives partitions rather than takes them) to a set of members on which
-its moves depend.
+"""Maps a *role* to a set of members on which the moves in that role depend. A role is the pair
+(member, whether it gives partitions rather than takes them).
 """
 
 
@@ -85,7 +86,7 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
     moving = sum(map(bool, topology.moves)) + len(waiting)
     obstacles = _Obstacles(life, waiting)
     seconds_left = life.move_rate.seconds_left(len(waiting))
-    found: dict[str, StatusOfChange] = {}
+    by_member: dict[str, StatusOfChange] = {}
     for member in topology.members:
         node_id = member.node_id
         change = _CHANGES[member.state]
@@ -99,7 +100,7 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
         else:
             continue
         blocked = obstacles.of(node_id, leaves=change != _CHANGES[MemberState.UP])
-        found[node_id.hex()] = {
+        by_member[node_id.hex()] = {
             "change": change,
             "partitions": left,
             "rows": None if rows is None else round(left * rows),
@@ -107,7 +108,7 @@ def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
             "seconds_left": None if blocked else seconds_left,
             "blocked_by": blocked,
         }
-    return found
+    return by_member
 
 
 def _waiting(life: Lifecycle) -> Moves:
@@ -120,8 +121,8 @@ def _waiting(life: Lifecycle) -> Moves:
     crowded = RoomLedger(record, rooms).crowded  # the members without room for another partition
     # No move waits if each partition has just the copies that it needs, no member goes, and room is
     # no concern. ``replicas`` and ``widest`` are the fewest and the most copies of a partition in a
-    # region. ``large`` has the sizes of partitions whose copying a member had to stop for lack of
-    # room.
+    # region, and ``safe_n`` is the smaller of ``n`` and three. ``large`` has the sizes of
+    # partitions whose copying a member had to stop for lack of room.
     is_usual = (
         record.replicas == record.widest == record.safe_n
         and all(member.state is MemberState.UP for member in record.members)
@@ -132,11 +133,12 @@ def _waiting(life: Lifecycle) -> Moves:
     # Leave out the moves to a member without room, if they would only even out the loads.
     if not (full_owners := crowded and crowded.intersection(chain(*record.owners))):
         return waiting
-    urgent = set(needed(record, waiting))  # these add a missing copy
+    add_missing_copy = set(needed(record, waiting))
     return {
         p: following
         for p, following in waiting.items()
-        if p in urgent or not full_owners.intersection(following).difference(record.owners[p])
+        if p in add_missing_copy
+        or not full_owners.intersection(following).difference(record.owners[p])
     }
 
 
@@ -184,19 +186,19 @@ class _Obstacles:
         record = self._life.state.ring.record
         working = self._working
         new = set(following).difference(owners)
-        old = set[NodeId]()
+        required = set[NodeId]()
         # The move needs all present owners only if the working ones may lack an acknowledged write.
         if not have_all_writes(record, owners, working):
-            old.update(owners)
+            required.update(owners)
         # It needs all next owners if, in some region, the working ones are no majority.
         parts = record.by_region(following).values()
         if any(2 * len(working.intersection(part)) <= len(part) for part in parts):
-            old.update(following)
+            required.update(following)
         for member in (*owners, *new):
             gives = member not in new
             # A move that has not begun can still be planned without a new owner that is down. So
             # until it begins, a new owner does not depend on the other new owners.
-            self._needed[member, gives] |= old | (new if gives or not is_waiting else {member})
+            self._needed[member, gives] |= required | (new if gives or not is_waiting else {member})
             self._involved[member, gives].update(owners, new)
 
     def _note_rooms(self, moves: Moves) -> None:
@@ -209,9 +211,9 @@ class _Obstacles:
             owners = record.owners[partition]
             new = set(following).difference(owners)
             crowded = {
-                it
-                for it in new
-                if rooms.is_stopped(partition, [it]) or not ledger.book(partition, (it,))
+                taker
+                for taker in new
+                if rooms.is_stopped(partition, [taker]) or not ledger.book(partition, (taker,))
             }
             if not crowded:
                 continue

@@ -137,6 +137,7 @@ class VotedRecovery:
         return [effect for origin in [*self._calls] for effect in self._pursue(origin, now)]
 
     def _pursue(self, origin: Origin, now: float) -> list[Effect]:
+        """End a call that has succeeded or run out of time, or else ask the leader again."""
         state = self.state
         call = self._calls[origin]
         leader = state.leader()
@@ -175,14 +176,15 @@ class VotedRecovery:
         """The next record. Raises ``ValueError`` if the call has to be refused."""
         state = self.state
         lost = call.lost | lost_members(record)
+        # A member is ``displaced`` if another process answers at its address.
         up = state.member_ids_up() - state.peers.displaced
         if back := call.lost & up:
             raise ValueError(_is_up(state.ring.address_of(min(back))))
-        incomplete = partitions_at_risk(record, without=lost)
-        if incomplete and not call.request.accept_loss:
-            raise ValueError(too_few(incomplete))
+        at_risk = partitions_at_risk(record, without=lost)
+        if at_risk and not call.request.accept_loss:
+            raise ValueError(too_few(at_risk))
         after = _record_without(record, call.lost)
-        if silent := {owner for it in incomplete for owner in after.owners[it]} - up:
+        if silent := {owner for p in at_risk for owner in after.owners[p]} - up:
             raise ValueError(_no_answer(state, silent, call.lost))
         return after
 
@@ -301,10 +303,10 @@ class Recovery:
         topology = state.ring.record
         if self._voted.has(origin):
             return []  # a member repeats its request until it has the record
-        found = lost_members(topology)
+        to_give_up = lost_members(topology)
         up = state.member_ids_up() - state.peers.displaced
         # The addresses of lost members, at which new members may be running by now.
-        taken_over = {member.address for member in topology.members if member.node_id in found}
+        taken_over = {member.address for member in topology.members if member.node_id in to_give_up}
         # A forwarded call is never refused here, because an earlier leader may have proposed its
         # change. Only ``Changes`` refuses it, once no such proposal can be chosen.
         is_forwarded = state.ring.is_member(origin.peer)
@@ -318,8 +320,8 @@ class Recovery:
                 continue  # the lost member is meant, and not its successor at that address
             if member.node_id in up and not is_forwarded:
                 return refused(origin, _is_up(name))
-            found.add(member.node_id)
-        lost = frozenset(found)
+            to_give_up.add(member.node_id)
+        lost = frozenset(to_give_up)
         remaining = topology.region_of.keys() - lost  # every member is a key of ``region_of``
         if is_forwarded or topology.has_voter_majority(remaining):
             return self._voted.begin(origin, lost, accept_loss=request.accept_loss)
@@ -437,9 +439,9 @@ class Recovery:
     def _recover(self, attempt: _Attempt) -> list[Effect]:
         """All have answered: force a record that follows the newest one."""
         newest = max(attempt.records.values(), key=lambda record: record.epoch)
-        incomplete = partitions_at_risk(newest, without=attempt.lost | lost_members(newest))
-        if incomplete and not attempt.accept_loss:
-            return self._end(attempt, too_few(incomplete))
+        at_risk = partitions_at_risk(newest, without=attempt.lost | lost_members(newest))
+        if at_risk and not attempt.accept_loss:
+            return self._end(attempt, too_few(at_risk))
         able = set(voters_of(newest)) - attempt.lost
         if not able:
             text = "cannot recover the ring, because no remaining member can vote: found a new ring"
@@ -451,7 +453,7 @@ class Recovery:
         known = [node_id for node_id in attempt.lost if newest.member(node_id) is not None]
         # ``recovered`` marks the ``known`` members as lost, picks voters among the ``able`` ones,
         # and gives every partition a new version.
-        record = without_lost_owners(newest.recovered(bits, able, known), incomplete)
+        record = without_lost_owners(newest.recovered(bits, able, known), at_risk)
         effects = self._adopt(encode(record))
         for origin in dict.fromkeys(attempt.origins):
             effects += self._voted.begin(origin, attempt.lost, accept_loss=attempt.accept_loss)

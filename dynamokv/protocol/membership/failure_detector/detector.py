@@ -112,11 +112,11 @@ class FailureDetector:
         self._relays: ProbeTable[IndirectProbe] = ProbeTable()  # those that it makes as a helper
         self._turns = Turns(rng)
         self._period_at: float | None = None  # when the next period begins
-        self._due = 0.0
+        self._due = 0.0  # when the next ``tick`` should come; a much later step shows a stall
         self._lag = 0.0  # the longest stall of the event loop in this period
         self._full_at = 0.0  # when the next full probe is due
         self._out: Outgoing = []
-        self._changed: dict[NodeId, None] = {}
+        self._changed: dict[NodeId, None] = {}  # the members with new verdicts, as an ordered set
 
     # --- inputs -----------------------------------------------------------------------------------
 
@@ -154,13 +154,13 @@ class FailureDetector:
             return self._finish_step(now)
         for update in updates:
             member_table.learn(update, now)
-        known = member_table.peers.get(peer)
-        if known is not None:
-            known.heard_at = now
-            known.is_unheard = False
+        sender = member_table.peers.get(peer)
+        if sender is not None:
+            sender.heard_at = now
+            sender.is_unheard = False
             # Of two updates about a member, the higher ``rank`` is the later. If the sender has not
             # seen the latest update about itself, later messages to the sender carry that update.
-            known.lacks_own_update = updates[0].rank < known.update.rank
+            sender.lacks_own_update = updates[0].rank < sender.update.rank
             member_table.needs_verdict[peer] = None
         if type(message) is Probe:
             self._send(peer, ProbeAck, message.id, with_all_updates=message.full)
@@ -168,10 +168,10 @@ class FailureDetector:
             self._on_ack(peer, message.id, now)
         elif type(message) is ProbeFor:
             self._on_probe_for(peer, message, now)
-        elif (asked := self._own_probes.get(message.id)) is not None and asked.nack(peer):
+        elif (probe := self._own_probes.get(message.id)) is not None and probe.nack(peer):
             assert type(message) is ProbeNack
             if message.linked:  # the helper got no answer, but its connection to the target works
-                member_table.peers[asked.target].vouched_at = now
+                member_table.peers[probe.target].vouched_at = now
         return self._finish_step(now)
 
     def on_link(self, peer: NodeId, up: bool, now: float) -> Outgoing:
@@ -279,12 +279,12 @@ class FailureDetector:
                 self._probe(id, now, uses_helpers=True)
                 break
         rising = self.round_trips.rising  # members whose round trips seem to grow
-        waiting = [
+        due_extra_probe = [
             (peer.probed_at, id)
             for id, peer in peers.items()
             if peer.needs_extra_probe(now, self.settings, is_rising=id in rising)
         ]
-        for _, id in sorted(waiting)[: self.settings.rechecks]:
+        for _, id in sorted(due_extra_probe)[: self.settings.rechecks]:
             self._probe_extra(id, now)
 
     # --- probing ----------------------------------------------------------------------------------
@@ -321,17 +321,17 @@ class FailureDetector:
 
     def _unanswered(self, id: int, now: float) -> None:
         """A probe is overdue: ask helpers, or suspect the target if they were asked already."""
-        asked = self._own_probes[id]
-        target = asked.target
-        if asked.helpers:
+        probe = self._own_probes[id]
+        target = probe.target
+        if probe.helpers:
             # A helper that gets no answer from the target sends a ``ProbeNack``. If that is missing
             # too, this node may be the one that receives nothing.
-            self.health.change(+len(asked.silent_helpers))
+            self.health.change(+len(probe.silent_helpers))
             self._forget(id)
             self.member_table.accuse(target, now)
             return
         self.member_table.on_probe_overdue(target, id, now)
-        if asked.uses_helpers:
+        if probe.uses_helpers:
             self._send_plain_probe(target, id)
             self._ask_others(id, now)
         else:
@@ -339,27 +339,27 @@ class FailureDetector:
 
     def _ask_others(self, id: int, now: float) -> None:
         """Ask random helpers, slow ones last, to probe the target of the probe with this id."""
-        asked = self._own_probes[id]
+        probe = self._own_probes[id]
         peers = self.member_table.peers
-        able = [
+        candidates = [
             other
             for other, peer in peers.items()
-            if other != asked.target and peer.status.verdict is not MemberVerdict.DOWN
+            if other != probe.target and peer.status.verdict is not MemberVerdict.DOWN
         ]
-        able = shuffled(able, self._rng)
-        able.sort(key=lambda other: peers[other].status.verdict is MemberVerdict.SLOW)
-        if not able:
+        candidates = shuffled(candidates, self._rng)
+        candidates.sort(key=lambda other: peers[other].status.verdict is MemberVerdict.SLOW)
+        if not candidates:
             # Without a helper, only a broken connection shows that the fault is not this node's.
-            self.health.change(0 if peers[asked.target].linked is False else +1)
+            self.health.change(0 if peers[probe.target].linked is False else +1)
             self._forget(id)
-            self.member_table.accuse(asked.target, now)
+            self.member_table.accuse(probe.target, now)
             return
-        asked.helpers = able[: self.settings.helpers]
-        asked.silent_helpers = list(asked.helpers)
+        probe.helpers = candidates[: self.settings.helpers]
+        probe.silent_helpers = list(probe.helpers)
         timeout = self.round_trips.patience(self.settings.answer_within)
-        asked.deadline = now + 2 * timeout * self.health.timeout_factor
-        for helper in asked.helpers:
-            self._send(helper, ProbeFor, id, asked.target)
+        probe.deadline = now + 2 * timeout * self.health.timeout_factor
+        for helper in probe.helpers:
+            self._send(helper, ProbeFor, id, probe.target)
 
     def _forget(self, id: int) -> None:
         self.member_table.peers[self._own_probes.pop(id).target].has_open_probe = False
@@ -372,16 +372,16 @@ class FailureDetector:
         target's answer to this node's own probe.
         """
         relay = self._relays.get(id)
-        asked = self._own_probes.get(id)
+        probe = self._own_probes.get(id)
         if relay is not None and relay.target == peer:
             self._relays.pop(id)
             self._send(relay.asker, ProbeAck, relay.id)
-        elif asked is not None and peer in asked.helpers:
-            self.member_table.peers[asked.target].vouched_at = now
+        elif probe is not None and peer in probe.helpers:
+            self.member_table.peers[probe.target].vouched_at = now
             self._forget(id)
-        elif asked is not None and asked.target == peer:
+        elif probe is not None and probe.target == peer:
             self._forget(id)
-            if asked.full:
+            if probe.full:
                 self._full_at = now + self.settings.full_every
             is_timely = self.member_table.note_answer(peer)
             if is_timely:
@@ -398,6 +398,7 @@ class FailureDetector:
                 self._probe_extra(peer, now)
 
     def _on_probe_for(self, asker: NodeId, message: ProbeFor, now: float) -> None:
+        """Act as a helper: probe the target on behalf of the asker."""
         target = NodeId(message.target)
         peer = self.member_table.peers.get(target)
         relay = IndirectProbe(asker, message.id, target, now + self._timeout(target))

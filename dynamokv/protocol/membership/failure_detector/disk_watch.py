@@ -102,7 +102,9 @@ class DiskWatch(Mechanism):
         return effects
 
     def upkeep(self, now: float) -> list[Effect]:
-        """Look at the disk, and tell this member and its peers what has changed."""
+        """Look at the disk, and tell this member and its peers what has changed. The node calls
+        this once a second. While the disk has unfinished jobs or a stall, ``tick`` calls it more
+        often."""
         state = self._state
         waited = self._longest_wait(now)
         is_slow = waited >= SLOW_SECONDS
@@ -153,8 +155,11 @@ class DiskWatch(Mechanism):
         # Sound members answer probes, have a working disk, and have lost no writes.
         sound = peers.up - silent - peers.full - peers.stalled - peers.in_doubt
         # Late in a move, requests also need a majority of the partition's next owners.
-        moving = [it for it in ring.requested if type(it) is JointOwners]
-        groups = {*ring.owners, *(it.next_owners for it in moving)}
-        # With regions, calls may need a majority of the owners in this member's region.
+        moving = [joint for joint in ring.requested if type(joint) is JointOwners]
+        groups = {*ring.owners, *(joint.next_owners for joint in moving)}
+        # With regions, calls may need a majority of the owners in this member's region. ``abroad``
+        # has the members of the other regions.
         groups |= {tuple([it for it in owners if it not in ring.abroad]) for owners in groups}
-        return all(2 * len(sound.intersection(it)) > len(it) for it in groups if me in it)
+        return all(
+            2 * len(sound.intersection(group)) > len(group) for group in groups if me in group
+        )

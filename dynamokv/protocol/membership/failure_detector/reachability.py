@@ -110,12 +110,12 @@ class Reachability(Mechanism):
             if peer in state.peers.linked:
                 return MemberStatus(MemberVerdict.UP, "linked", state.clock.monotonic())
             return MemberStatus(MemberVerdict.DOWN, "no link to it", state.clock.monotonic())
-        found = self.detector.verdict(peer)
-        if peer not in state.peers.linked and found.verdict is not MemberVerdict.DOWN:
+        status = self.detector.verdict(peer)
+        if peer not in state.peers.linked and status.verdict is not MemberVerdict.DOWN:
             # The member's probes arrive on the connection that it has opened. But requests to the
             # member need the connection that this node opens, which is not up yet.
-            return found._replace(verdict=MemberVerdict.DOWN, why="no link to it yet")
-        return found
+            return status._replace(verdict=MemberVerdict.DOWN, why="no link to it yet")
+        return status
 
     def loop_lag_of(self, peer: NodeId) -> float:
         """Lag of a member's event loop in seconds, as measured by that member."""
@@ -202,8 +202,8 @@ class Reachability(Mechanism):
         return self._route(self.detector.tell_all(self.state.clock.monotonic()))
 
     def set_passed_over(self, is_passed_over: bool) -> list[Effect]:
-        """Note whether eviction has found that it cannot make room (``eviction/budget.py``). If so,
-        the member reports its disk as refusing writes. The node calls this once a second, which
+        """Note whether the eviction of cache entries cannot make room (``eviction/budget.py``). If
+        so, the member reports its disk as refusing writes. The node calls this once a second, which
         renews the refusal before ``tick`` would end it after ``FULL_SECONDS``."""
         self.is_passed_over = is_passed_over
         if not is_passed_over:

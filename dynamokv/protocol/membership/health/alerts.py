@@ -3,6 +3,11 @@
 These functions only make texts, for the log, ``status()`` and errors. Each function named
 ``why_...`` describes a fault and its cure, as this member sees it, or returns an empty text.
 Commands in the advice name ``state.contact``, the address of a running member.
+
+The *voters* are the few members that choose each ring record by majority. Four sets in
+``state.peers`` name members that may be up, but are of no use: ``displaced`` (another process
+answers at the address), ``in_doubt`` (may have lost writes), ``full`` (the disk refuses writes) and
+``withdrawn`` (the disk hangs).
 """
 
 from __future__ import annotations

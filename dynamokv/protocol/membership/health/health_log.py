@@ -47,15 +47,15 @@ class HealthLog(Mechanism):
         state.hints.forget_refusals(set(state.ring.member_ids) - state.peers.up)
         faults = self._faults()
         self._since = {name: self._since.get(name, now) for name in faults}
-        lasting = {it for it, at in self._since.items() if now - at >= WARN_SECONDS}
+        lasting = {name for name, at in self._since.items() if now - at >= WARN_SECONDS}
         lasting |= faults.keys() & {HINTS_FULL}
-        before = self._logged
+        logged = self._logged
         self._logged = lasting
         # ``losses`` adds the delayed warnings that the ring has lost most voters or copies.
         return [
             *self._life.losses.warnings(now),
-            *(Report("ring", "INFO", f"resolved: {it}") for it in sorted(before - lasting)),
-            *(Report("ring", "WARNING", f"{it}: {faults[it]}") for it in sorted(lasting - before)),
+            *(Report("ring", "INFO", f"resolved: {it}") for it in sorted(logged - lasting)),
+            *(Report("ring", "WARNING", f"{it}: {faults[it]}") for it in sorted(lasting - logged)),
         ]
 
     def _why_unreadable(self) -> str:

@@ -158,6 +158,7 @@ class Meetings:
         awaits_original = old_link in answers and answers[old_link] is None
         if state.health.refusal or awaits_original or self.why_behind():
             return True
+        # An answer with a newer record does not count until this member has that record too.
         known = {link: it for link, it in answers.items() if it and meet(me, it) != LEARN}
         # A fellow that serves has been looking for rivals all the time. So only the answer from the
         # own old address is still awaited.
@@ -255,13 +256,13 @@ class Meetings:
         wanted |= {old_address, *(members[peer] for peer in state.peers.displaced & members.keys())}
         wanted |= {*self._remembered.unconfirmed, self._follow_copy()}
         wanted -= {"", state.settings.address}
-        before = self.asked
+        asked_before = self.asked
         self.asked = {_link(at): at for at in sorted(wanted)}
         self._answers = {link: it for link, it in self._answers.items() if link in self.asked}
         self._heard = {at: heard for at, heard in self._heard.items() if now < heard.until}
         return [
-            *(e.Disconnect(link) for link in before if link not in self.asked),
-            *(e.Connect(link, at) for link, at in self.asked.items() if link not in before),
+            *(e.Disconnect(link) for link in asked_before if link not in self.asked),
+            *(e.Connect(link, at) for link, at in self.asked.items() if link not in asked_before),
             *self._check.tick(now, is_starting=is_starting),
             *self._judge(repeats=True),
         ]
@@ -366,38 +367,38 @@ class Meetings:
         state = self._state
         me = self._profile.sketch()
         now = state.clock.monotonic()
-        met = {it.address: it for it in self._answers.values() if it}
+        met = {other.address: other for other in self._answers.values() if other}
         met |= {address: heard.introduction for address, heard in self._heard.items()}
         met = {address: met[address] for address in self._remembered.usable(met)}
         # This member's ring answers at an unconfirmed address, and this member does not run at the
         # address that its ring record has for it. So its directory may be a copy.
         if self._remembered.sightings and self._old_address:
             return self._stay_out(now) + (self._ask_again(None) if repeats else [])
-        rivals = [it for it in met.values() if is_rival(me, it)]
+        rivals = [other for other in met.values() if is_rival(me, other)]
         if rivals:
-            me = self._profile.full(it for it in met.values() if is_fellow(me, it))
-        verdicts = {meet(me, it): it for it in rivals}
+            me = self._profile.full(other for other in met.values() if is_fellow(me, other))
+        verdicts = {meet(me, other): other for other in rivals}
         stronger = verdicts.get(FOLLOW) or verdicts.get(STOP)
         rival = stronger or verdicts.get(TELL)
-        before = self.split
+        split_before = self.split
         sighted = _not_led_to(min(self._remembered.sightings)) if self._remembered.sightings else ""
         split = described(me, rival, is_stronger=bool(stronger)) if rival else sighted
         refusal = split if stronger else self._check.why_superseded()
         self.split = refusal or split
         state.health.on_refusal(refusal)  # it serves nothing while this text is not empty
         self._outranked_at = min(self._outranked_at, now) if stronger else inf
-        seconds = now - self._outranked_at
-        if stronger and FOLLOW in verdicts and seconds >= OBJECTION_SECONDS:
+        outranked_seconds = now - self._outranked_at
+        if stronger and FOLLOW in verdicts and outranked_seconds >= OBJECTION_SECONDS:
             why = self.split.partition(": ")[0]  # without the advice
             return self._give_way([stronger.address], why)
         # This member cannot give way, and has never been ready in this run: its start fails.
-        if stronger and not self._profile.has_served and seconds >= REFUSAL_SECONDS:
+        if stronger and not self._profile.has_served and outranked_seconds >= REFUSAL_SECONDS:
             reason = m.JoinReason.DUPLICATE if stronger.ring == me.ring else m.JoinReason.MISMATCH
             return [e.JoinFailed(reason, self.split)]
-        if seconds == 0:  # it has been outranked just now
+        if outranked_seconds == 0:  # it has been outranked just now
             # Calls wait for the outcome, as they do for owners that restart.
             state.peers.changed_at.update(dict.fromkeys(state.ring.member_ids, now))
-        return self._ask_again(stronger) if repeats or self.split != before else []
+        return self._ask_again(stronger) if repeats or self.split != split_before else []
 
     def _stay_out(self, now: float) -> list[Effect]:
         """Serve nothing, because this member's ring runs where its seeds do not lead. The seeds may

@@ -116,8 +116,8 @@ class Profile:
         # A store that is in doubt may have lost writes, so its ring is taken to have some.
         if self._stake < Stake.WRITES and (health.doubt.partitions or self._has_traces()):
             self._stake = Stake.WRITES.value
-        most = max([reach.value, *(it.reach for it in fellows)])
-        return self.sketch()._replace(reach=most, stake=self._stake)
+        best_reach = max([reach.value, *(it.reach for it in fellows)])
+        return self.sketch()._replace(reach=best_reach, stake=self._stake)
 
     def share(self, fellow: Introduction) -> None:
         """Take over a fellow's higher ``stake``, which describes the whole ring."""
@@ -131,8 +131,8 @@ class Profile:
             return True  # a scan would sort all keys of the memtable
         try:
             # ``attempt`` raises ``WouldBlock`` instead of waiting for the disk.
-            found = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)
-            return any(found) or not self.state.hints.is_empty
+            has_rows = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)
+            return any(has_rows) or not self.state.hints.is_empty
         except StorageError, WouldBlock:  # the ranges reach the disk only after a write
             return True
 
@@ -147,9 +147,9 @@ class Profile:
         """
         me = self.sketch()
         # Its node id is unknown, so 16 zero bytes stand in. Any ``run`` but this process's will do.
-        known = me._replace(cluster=cluster, member=bytes(16), address=address, run=me.run ^ 1)
+        made_up = me._replace(cluster=cluster, member=bytes(16), address=address, run=me.run ^ 1)
         # The founding time follows the first six bytes of a ring id. The made-up id copies this
         # ring's founding time, so that neither ring is the older. Its first six bytes make it win
         # that tie.
-        known = known._replace(ring=b"\xff" * 6 + me.ring[6:], size=1)
-        return known._replace(reach=Reach.MAJORITY.value, stake=Stake.WRITES.value)
+        made_up = made_up._replace(ring=b"\xff" * 6 + me.ring[6:], size=1)
+        return made_up._replace(reach=Reach.MAJORITY.value, stake=Stake.WRITES.value)

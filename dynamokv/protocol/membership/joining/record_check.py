@@ -137,8 +137,10 @@ class RecordCheck:
     def why_superseded(self) -> str:
         """Why the ring counts on another process as this member; empty if it does not."""
         state = self._state
-        counts = self._is_passed_over or self._elsewhere_epoch >= state.ring.epoch
-        if not counts or is_own_address(state, self._elsewhere):
+        # The record that has this member elsewhere counts if it is not older than this member's
+        # own, or if this member is passed over.
+        record_counts = self._is_passed_over or self._elsewhere_epoch >= state.ring.epoch
+        if not record_counts or is_own_address(state, self._elsewhere):
             return ""
         where = "another address" if is_withheld(self._elsewhere) else self._elsewhere
         # ``AS_NEW`` is the text that tells the operator how to start again as a new member.
@@ -213,7 +215,7 @@ class RecordCheck:
         """Repeat the open questions, and ask the peers that are silent or ahead, in turn."""
         state = self._state
         ahead = self.ahead()
-        since = now - SILENCE_SECONDS
+        silent_before = now - SILENCE_SECONDS
         if self._is_answered_under_own_id:
             self._unanswered_since = inf
             self._is_passed_over = False
@@ -228,8 +230,12 @@ class RecordCheck:
         if self._may_be_passed_over:
             due = [*self._epochs]
         else:
-            due = [it for it in self._epochs if it in ahead or missing.get(it, now) <= since]
-        if due and self._asked_at <= since:
+            due = [
+                peer
+                for peer in self._epochs
+                if peer in ahead or missing.get(peer, now) <= silent_before
+            ]
+        if due and self._asked_at <= silent_before:
             effects.append(self._ask(due[0]))
         return effects
 

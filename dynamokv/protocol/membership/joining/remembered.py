@@ -8,12 +8,12 @@ to them.
 For example, a staging ring starts from disk images of production, with seeds of its own. Its
 records still name the production addresses. If it connected there, it would join production.
 
-``load`` decides at the start which addresses are unconfirmed. ``Meetings`` then asks anonymously
-who runs at those addresses. It reports the facts that may confirm them: where the seeds lead
-(``on_seeds``), who has answered (``on_answer``), who has called (``on_caller``), and that no
-process with this member's id runs at its old address (``on_original_absent``). ``Lifecycle`` calls
-``before_adopting`` for each new topology, and stores ``rows`` together with that topology.
-``Lifecycle`` connects only to ``usable`` addresses.
+``load`` decides at the start which addresses are unconfirmed. ``Meetings``, the part that looks for
+split brains, then asks anonymously who runs at those addresses. It reports the facts that may
+confirm them: where the seeds lead (``on_seeds``), who has answered (``on_answer``), who has called
+(``on_caller``), and that no process with this member's id runs at its old address
+(``on_original_absent``). ``Lifecycle`` calls ``before_adopting`` for each new topology, and stores
+``rows`` together with that topology. ``Lifecycle`` connects only to ``usable`` addresses.
 
 Rules:
     - At an unconfirmed address, a member only asks who is there, and does not give its node id
@@ -24,10 +24,10 @@ Rules:
       that process has the same ring record as this member, and the member's settings lead to the
       ring of that record. The original ring fails this test, because the record of a copied ring
       differs once the copies have recorded their new addresses.
-    - A member with ``moves_without_seeds`` has no other way to its ring than the addresses in its
-      directory. So the other members' addresses stand in for seeds, once the original is not found
-      at the recorded address. That address stays unconfirmed, so an original that answers late
-      still keeps its copy out.
+    - A member with the setting ``moves_without_seeds`` has no other way to its ring than the
+      addresses in its directory. So the other members' addresses stand in for seeds, once the
+      original is not found at the recorded address. That address stays unconfirmed, so an original
+      that answers late still keeps its copy out.
     - No unconfirmed address is passed on, because its receiver would call it. Clients get a
       placeholder. A new member needs the true record, so it waits until that record has no
       unconfirmed address.
@@ -84,21 +84,22 @@ class RememberedAddresses:
         members = addresses_of(stored)
         here = state.settings.address
         # The addresses that an earlier run left unconfirmed.
-        noted = words_in(state.reader, row_keys.UNCONFIRMED_ROW)
+        left_unconfirmed = words_in(state.reader, row_keys.UNCONFIRMED_ROW)
         # The member's last address, for when the record has dropped it.
         last = words_in(state.reader, row_keys.LAST_ADDRESS_ROW) or [here]
         home = members.get(state.node_id, last[0])  # where the directory ran before
-        self._has_row = bool(noted)
+        self._has_row = bool(left_unconfirmed)
         self._former_seeds = state.seeds.keys() & words_in(state.reader, row_keys.FORMER_SEEDS_ROW)
         # The directory is at a new address, and none of the seeds is known to have been the address
         # of a member.
         if home != here and not self._former_seeds:
-            self.unconfirmed = {home, *members.values(), *successors, *noted} - {here}
+            self.unconfirmed = {home, *members.values(), *successors, *left_unconfirmed} - {here}
             if state.settings.moves_without_seeds and state.node_id in members and not successors:
-                self.stand_ins = {*members.values()} - {home, here, *noted}
+                self.stand_ins = {*members.values()} - {home, here, *left_unconfirmed}
         else:
-            # A member that runs at one of the noted addresses is back in the original ring.
-            self.unconfirmed = set() if here in noted else {*noted}
+            # A member that runs at an address that was left unconfirmed is back in the original
+            # ring.
+            self.unconfirmed = set() if here in left_unconfirmed else {*left_unconfirmed}
         self.on_seeds(seeds.addresses(state).values())
 
     def usable(self, addresses: Iterable[str]) -> list[str]:

@@ -1,8 +1,9 @@
 """Attendance: which members have said that they stop, and which are expected back in a moment.
 
-The leader has to treat an absent member differently if it restarts, leaves or has crashed: a
-restart should move no data, while a host that is thrown away needs its partitions moved at once. A
-broken connection looks the same in all three cases.
+The *leader*, the member that plans the moves of partitions, has to treat an absent member
+differently if it restarts, leaves or has crashed: a restart should move no data, while a host that
+is thrown away needs its partitions moved at once. A broken connection looks the same in all three
+cases.
 
 So a member that is about to stop repeats a ``StopNotice`` to all others (``hand_over.py``). It
 either stops permanently (``for_good``), or returns with its disk. It stops *on a guess* if it
@@ -129,5 +130,7 @@ class Attendance:
             awaited=frozenset(awaited - notices.keys()),
             exiting=frozenset(m for m, notice in notices.items() if notice.for_good),
             pausing=frozenset(m for m, notice in notices.items() if not notice.for_good),
-            urgent=frozenset(m for m, it in notices.items() if it.is_urgent or m not in peers.up),
+            urgent=frozenset(
+                m for m, notice in notices.items() if notice.is_urgent or m not in peers.up
+            ),
         )

@@ -2,8 +2,8 @@
 
 A member *in memory* has no data directory, so its votes and data end with its process. But a silent
 member may only be cut off, and serve on the other side of the cut. So the ring gives up a majority
-of its voters, or of the owners of a partition, only on evidence that they have ended. This module
-collects that evidence, for ``Changes`` and ``Recovery``.
+of its voters (the members that choose the ring record), or of the owners of a partition, only on
+evidence that they have ended. This module collects that evidence, for ``Changes`` and ``Recovery``.
 
 A *link* is a connection, and ``peers.linked`` are the members that have one. When a member's link
 breaks, ``tick`` watches its address for ``REMOVE_SECONDS``, the silence after which a member in
@@ -73,14 +73,14 @@ class Departures:
     def confirmed(self) -> set[NodeId]:
         """The ``ended`` members that may be given up even if data is lost with them."""
         ended = self.ended()
-        before = self._clock.monotonic() - CONFIRM_SECONDS
+        old_enough = self._clock.monotonic() - CONFIRM_SECONDS
         since = min((self._linked_at[member] for member in ended), default=math.inf)
         # Count the new processes that have asked for a place since the first of these members lost
         # its link, and at least ``CONFIRM_SECONDS`` ago.
-        successors = sum(since <= asked <= before for _, asked in self._newcomers.values())
+        successors = sum(since <= asked <= old_enough for _, asked in self._newcomers.values())
         if successors >= len(ended):
             return ended
-        return {member for member in ended if self._proved_at.get(member, math.inf) <= before}
+        return {member for member in ended if self._proved_at.get(member, math.inf) <= old_enough}
 
     def on_goodbye(self, member: NodeId) -> None:
         """A member says that it closes, and does not return."""
@@ -120,24 +120,26 @@ class Departures:
         self._proved_at = {m: at for m, at in self._proved_at.items() if m in self._linked_at}
         self._refused.intersection_update(self._linked_at)
         ended = self.ended()
+        # Keep the recent newcomers, and all that ``confirmed`` may count as successors.
         since = min([now - limits.REMOVE_SECONDS, *(self._linked_at[m] for m in ended)])
         self._newcomers = {at: it for at, it in self._newcomers.items() if it.asked_at >= since}
-        before = self._watched
+        watched_before = self._watched
         self._watched = {
             VACANT.encode() + member: member
             for member, at in self._linked_at.items()
             if member not in self._peers.linked and now - at < limits.REMOVE_SECONDS
         }
         return [
-            *(Disconnect(link) for link in before if link not in self._watched),
+            *(Disconnect(link) for link in watched_before if link not in self._watched),
             *(
                 Connect(link, VACANT + self._ring.address_of(member))
                 for link, member in self._watched.items()
-                if link not in before
+                if link not in watched_before
             ),
         ]
 
     def _prove(self, member: NodeId) -> None:
+        """Note proof that a member has ended, if it is a member in memory."""
         ring = self._ring
         known = ring.topology.member(member) if ring.topology is not None else None
         if known is not None and not known.durable:

@@ -35,13 +35,13 @@ def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
     keeps enough owners. Earlier members of the list are preferred."""
     left = record.region_of.keys() - lost_members(record)
     owner_sets = set(record.owners)
-    found = []
+    given_up = []
     for node_id in members:
         rest = left - {node_id}
         if all(have_all_writes(record, owners, rest) for owners in owner_sets if node_id in owners):
-            found.append(node_id)
+            given_up.append(node_id)
             left = rest
-    return found
+    return given_up
 
 
 def shrinks_to_lost(record: RingRecord, partition: int) -> bool:
@@ -128,7 +128,7 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         # planner adds any further copies later, because it places them better.
         most = record.owners_max if holders else record.safe_n
         parts = record.by_region(holders or left).values()
-        owners[partition] = sum([it[:most] for it in parts], ())
+        owners[partition] = sum([part[:most] for part in parts], ())
         moves[partition] = None
-    fences = [(bucket, next_era(it) if partitions else it) for bucket, it in record.fences]
+    fences = [(bucket, next_era(fence) if partitions else fence) for bucket, fence in record.fences]
     return replace(record, owners=tuple(owners), moves=tuple(moves), fences=tuple(fences))

@@ -5,8 +5,8 @@ Ordinary moves of partitions then remove the region's copies.
 A region is a datacenter with ``n`` copies of each key. Its members cannot leave one by one, because
 the remaining ones would have to take over all copies of the region. ``Manager`` passes the
 operator's call to ``begin``, at a member of another region. That member sends ``DropRegion`` to the
-leader, which has the region's members marked as leaving. With ``accept_loss``, the caller agrees to
-lose the writes that only this region has.
+*leader*, the member that proposes each ring record, which has the region's members marked as
+leaving. With ``accept_loss``, the caller agrees to lose the writes that only this region has.
 
 The leader's answer matters only if it is a refusal, because success is visible in the ring record.
 A call ends with one of four replies: ``done``, ``refused``, ``not_here`` or ``undecided``.
