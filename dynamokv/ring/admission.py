@@ -3,8 +3,9 @@
 A *move* gives one partition other owners, which first have to copy it.
 
 If all planned moves began at once, members could run out of space, and most partitions would lose
-their local reads at the same time. So the ring's leader passes every plan through ``admit``,
-whatever has caused it: a join, a leave, a removal, the hand-over of a stopping member, regrouping
+their local reads (those that a process answers from its own memory) at the same time. So the ring's
+leader, the member that proposes its changes, passes every plan through ``admit``, whatever has
+caused it: a join, a leave, a removal, the hand-over of a stopping member, regrouping
 (``copysets.py``), or a change of ``n``.
 
 In the functions, ``planned`` maps each partition to its next owners, which are called
@@ -51,7 +52,7 @@ records: one begins the moves, and one ends them."""
 
 def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> Stepwise[Moves]:
     """The moves of ``replan``. If a missing copy finds no room, plan again with each member's
-    capacity as its weight."""
+    capacity as its weight. This is a generator, which yields only to let the event loop run."""
     planned = yield from replan(record, presence)
     # Other weights are tried only if a next owner lacks room for a partition of average size.
     if not any(ledger.lacks(p, planned[p]) and ledger.is_usual(p) for p in needed(record, planned)):
@@ -103,8 +104,8 @@ class _ExtraCopies:
         self._working = presence.up - presence.full
         lost = ids_in_state(record.members, MemberState.LOST)
         self._ending = lost | presence.exiting
-        self._partitions = set[int]()
-        self._takers = set[NodeId]()
+        self._partitions = set[int]()  # those that are getting extra copies
+        self._takers = set[NodeId]()  # the members that are getting them
         for partition, move in enumerate(record.moves):
             if move is not None:
                 self.count(partition, move.next_owners)

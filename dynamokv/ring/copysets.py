@@ -81,8 +81,8 @@ def gather_at_once(table: OwnerTable) -> None:
     present = table.copysets()
     sizes = _sizes(table, present)
     if len(sizes) < len(set(present)):
-        turns = zip_longest(*[[owners] * size for owners, size in sizes.items()])
-        table.assign(filter(None, chain(*turns)))
+        rotation = zip_longest(*[[owners] * size for owners, size in sizes.items()])
+        table.assign(filter(None, chain(*rotation)))
 
 
 def gather_resized(table: OwnerTable, held: Sequence[Sequence[int]]) -> None:
@@ -116,7 +116,8 @@ def gather(table: OwnerTable, leaders: Sequence[int | None]) -> bool:
     moved = Fraction(_copied(present, target), sum(map(len, present)))
     if not _pays(set(present), set(target), shares_moved=moved * len(table.shares)):
         return False
-    # An even sample of the sorted moves keeps the loads nearly even, and ``balance`` does the rest.
+    # Each move is (new owners, present owners, partition). An even sample of the sorted moves keeps
+    # the loads nearly even, and ``balance`` does the rest.
     moves = sorted([(new, present[p], p) for p, new in enumerate(target) if new != present[p]])
     # Take every ``rounds``-th move, and a larger sample if that makes no progress.
     for rounds in range(ceil(moved * ROUNDS_FOR_ALL_COPIES), 0, -1):
@@ -155,14 +156,15 @@ def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
     differently, the surplus copies of some members would need sets of their own. So a first draft
     finds the teams. Then whole teams are rounded up, and the remaining copies go to the last team.
     """
-    known = _largest_first(Counter([it for it in present if len(it) == table.replicas]))
+    present_sets = _largest_first(Counter([it for it in present if len(it) == table.replicas]))
     loads = Counter(chain(*table.copysets()))
-    draft = _largest_first(Unplaced(present, table.zones, loads).divide(known))
+    # The draft divides the partitions with the members' present loads.
+    draft = _largest_first(Unplaced(present, table.zones, loads).divide(present_sets))
     order = deque(dict.fromkeys(chain(*draft, range(len(table.shares)))))
     # ``rounded_shares`` rounds up the first members in the order. Some spare copies may be too few
     # to round up a whole team. For each of these, move a member from the end to the front.
     order.rotate(-sum([share // COPY for share in table.shares]) % table.replicas)
-    return Unplaced(present, table.zones, table.rounded_shares(order)).divide(draft + known)
+    return Unplaced(present, table.zones, table.rounded_shares(order)).divide(draft + present_sets)
 
 
 def _largest_first(sizes: Counter[Copyset]) -> list[Copyset]:
@@ -265,7 +267,7 @@ def _assigned(present: Sequence[Copyset], sizes: Counter[Copyset]) -> list[Copys
     # The number of owners that would stay -> partition -> the sets that keep that number of owners.
     fitting: defaultdict[int, dict[int, list[Copyset]]] = defaultdict(dict)
     for partition, owners in enumerate(present):
-        overlapping = [it for member in owners for it in sets_of[member]]
+        overlapping = [copyset for member in owners for copyset in sets_of[member]]
         for it in dict.fromkeys(overlapping):
             fitting[overlapping.count(it)].setdefault(partition, []).append(it)
     room = Counter(sizes)

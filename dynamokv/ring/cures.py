@@ -1,6 +1,7 @@
 """Cures for lack of room: the changes of a ring after which one of its members stores less.
 
-These functions only word advice for error texts, such as "...; or add members in the same zone".
+If a member's store is full, the operator has to know which change of the ring would help. These
+functions only word that advice for error texts, such as "...; or add members in the same zone".
 
 Rules:
     - More members help only if the region already has ``n`` members. Otherwise a newcomer gets a

@@ -8,6 +8,9 @@ fail. With n=4, the large zone would have two copies, and after its loss the oth
 be no majority. So only three copies are placed. A number of copies *outlives* a zone if a majority
 of them is left after the loss of that zone.
 
+A *region* is a datacenter with its own ``n`` copies, and a ring without regions counts as one. Its
+*takers* are the members that can get extra copies (``takers_of``).
+
 Rules:
     - A visitor (a member in memory, in a ring with disks) gets no extra copy. Visitors could
       otherwise be a majority, and acknowledge a write that no disk has.
@@ -74,11 +77,11 @@ def caveats(record: RingRecord) -> list[str]:
 def _caveat(region: Region) -> str:
     takers = takers_of(region)
     placed = placed_n(region)
-    safe = _safe_count(takers, placed)
-    if safe < placed:
+    safe_count = _safe_count(takers, placed)
+    if safe_count < placed:
         return (
             f"the loss of the zone {_zone_at_stake(takers)!r} would stop calls, because it has "
-            f"most of the {placed} copies: add members in other zones, or change n to {safe}"
+            f"most of the {placed} copies: add members in other zones, or change n to {safe_count}"
         )
     left_out = f"keys get {placed} copies of n={region.n}"
     if _allowed_by_first(region) < min(region.n, len(takers)):
@@ -104,13 +107,13 @@ def _safe_count(takers: list[RingMember], most: int) -> int:
     """The largest number of copies, up to ``most``, that is as safe as three: if three copies
     outlive the loss of a zone, so does this number."""
     zone = _light_zone(takers)
-    light = sum([it.zone == zone for it in takers]) if zone else 0
+    light_members = sum([it.zone == zone for it in takers]) if zone else 0
 
     def outlives_light_zone(count: int) -> bool:
         # The light zone gets half of the copies, or more if the other zone has too few members for
         # the rest.
-        left_by_other = count - (len(takers) - light)
-        in_light_zone = min(light, max(count // 2, left_by_other))
+        left_by_other = count - (len(takers) - light_members)
+        in_light_zone = min(light_members, max(count // 2, left_by_other))
         return 2 * in_light_zone < count
 
     counts = safe_counts(takers, range(most + 1))  # those that outlive any of three or more zones
@@ -129,5 +132,6 @@ def _light_zone(members: list[RingMember]) -> str:
 
 
 def _zone_at_stake(members: list[RingMember]) -> str:
+    """The zone to name in a caveat: the light zone, or else the one with the most members."""
     sizes = Counter(member.zone for member in members if member.zone)
     return _light_zone(members) or sizes.most_common(1)[0][0]

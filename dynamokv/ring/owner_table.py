@@ -84,6 +84,7 @@ class OwnerTable:
         for mine in held:
             for member in mine:
                 self._excess[member] += COPY
+        # (excess, tie breaker, member) of all members, from the lowest to the highest.
         self._order = sorted(map(self._rank, range(len(members))))
         self._gives: list[deque[int]] = []  # member -> its partitions, in the order of giving
 
@@ -92,16 +93,16 @@ class OwnerTable:
         needed = [(zone, low) for zone, low in enumerate(self._low) if low]
         teams = self._teams()
         is_right = cache(self._is_right)
-        for partition, mine in enumerate(self.held):
-            if is_right(tuple(mine)):
+        for partition, owners in enumerate(self.held):
+            if is_right(tuple(owners)):
                 continue
             for member in self._own_all:
-                if member not in mine:
+                if member not in owners:
                     self._add(partition, member)
             # First bring each zone within its limits, and then the partition to its size.
             self._shrink(partition, self._high, size=0)
             missing = sum([max(0, low - self._count(partition, zone)) for zone, low in needed])
-            self._grow(partition, self._low, len(mine) + missing, teams)
+            self._grow(partition, self._low, len(owners) + missing, teams)
             self._shrink(partition, self._low, self.replicas)
             self._grow(partition, self._high, self.replicas, teams)
 
@@ -175,19 +176,21 @@ class OwnerTable:
         that role too often. It goes last if this member is its first owner, and does not have that
         role too often.
         """
+        # Here the excess counts how often a member is the first owner, and not its copies.
         excess = [-(share // self.replicas) for share in self.shares]
         for leader in leaders:
             if leader is not None:
                 excess[leader] += COPY
         teams = self._teams()
+        # Member -> its partitions, each behind the three keys by which they are sorted.
         gives: list[list[tuple[bool, bool, int, int]]] = [[] for _ in self.shares]
-        for partition, (leader, mine) in enumerate(zip(leaders, self.copysets(), strict=True)):
+        for partition, (leader, owners) in enumerate(zip(leaders, self.copysets(), strict=True)):
             surplus = 0
             if leader is not None:
                 surplus = excess[leader]
                 excess[leader] -= COPY
-            for member in mine:
-                in_team = teams.get(member) == mine
+            for member in owners:
+                in_team = teams.get(member) == owners
                 gives[member].append(
                     (in_team, member == leader and surplus <= 0, -surplus, partition)
                 )
@@ -221,8 +224,8 @@ class OwnerTable:
         Two copies move instead of one. So this is done only if ``taker`` or the highest member is
         off its share by more than one copy, and by more than a tenth of the share.
         """
-        highest, _, other = self._order[-1]
-        if highest <= above or not (self._is_unfair(taker) or self._is_unfair(other)):
+        highest_excess, _, highest = self._order[-1]
+        if highest_excess <= above or not (self._is_unfair(taker) or self._is_unfair(highest)):
             return False
         for _, _, middle in tuple(self._order):
             partition = self._pop_giveable(middle, taker)
@@ -236,6 +239,7 @@ class OwnerTable:
         return False
 
     def _is_unfair(self, member: int) -> bool:
+        """Whether a member is off its share by more than one copy, and more than a tenth."""
         return abs(self._excess[member]) > max(COPY, self.shares[member] // 10)
 
     def _pop_giveable(self, giver: int, taker: int) -> int | None:
@@ -272,10 +276,10 @@ class OwnerTable:
     ) -> None:
         """Add members of zones below their limits, until there are ``size`` owners. Teammates of
         the present owners come first if they lack a copy, and then the lowest members."""
-        mine = self.held[partition]
-        while len(mine) < size:
-            counts = Counter([self.zones[member] for member in mine])
-            mates = [it for owner in mine for it in teams.get(owner, ())]
+        owners = self.held[partition]
+        while len(owners) < size:
+            counts = Counter([self.zones[member] for member in owners])
+            mates = [it for owner in owners for it in teams.get(owner, ())]
             preferred = [self._rank(it) for it in mates if self._excess[it] <= -COPY]
             self._add(
                 partition,
@@ -283,17 +287,17 @@ class OwnerTable:
                     member
                     for _, _, member in chain(preferred, self._order)
                     if counts.get(self.zones[member], 0) < limits[self.zones[member]]
-                    and member not in mine
+                    and member not in owners
                 ),
             )
 
     def _shrink(self, partition: int, limits: Sequence[int], size: int) -> None:
         """Remove the highest members of zones above their limits, down to ``size`` owners."""
-        mine = self.held[partition]
-        while len(mine) > size:
+        owners = self.held[partition]
+        while len(owners) > size:
             removable = [
                 member
-                for member in mine
+                for member in owners
                 if self._count(partition, self.zones[member]) > limits[self.zones[member]]
                 and member not in self._own_all
             ]

@@ -155,13 +155,15 @@ def plan_in_steps(
     elif all(owners) and any(len(present) != replicas for present in owners):
         gather_resized(table, held)
     yield
+    # ``following`` becomes the next owners, by partition. ``gather`` changes the table, and returns
+    # whether that round of regrouping is worth its moves.
     changes = _changes(table, chosen, owners)
     if regroup and not changes and not moving and gather(table, leaders):
         changes = _changes(table, chosen, owners)
         following = changes if len(changes) <= moves_max else {}
     else:
-        free = {partition: it for partition, it in changes.items() if partition not in moving}
-        following = dict(_steps(free, owners, known, n)[:moves_max])
+        movable = {p: target for p, target in changes.items() if p not in moving}
+        following = dict(_steps(movable, owners, known, n)[:moves_max])
     yield
     return _with_coordinators(
         following,

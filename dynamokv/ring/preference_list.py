@@ -4,6 +4,9 @@ members, in the order in which they stand in for owners that cannot be reached.
 That order comes from rendezvous hashing, seeded with the set of owners, which has three advantages.
 Keys with the same owners have the same list, and so can share a request. The stand-ins of different
 sets spread over the ring. And a member that comes or goes leaves the order of the others as it is.
+
+While a partition moves, its *next owners* may take writes too. ``owners`` then carries them along
+(it is a ``JointOwners``), and ``replicas_of`` lists both.
 """
 
 from __future__ import annotations

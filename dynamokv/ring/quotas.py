@@ -1,6 +1,10 @@
 """Load quotas: the fair share of each zone and member in proportion to its weight, and the upper
 bound for its partitions.
 
+Shares by weight alone could put all copies of a partition in one zone, or give a heavy member more
+partitions than there are. ``zones_of`` corrects them. The planner balances the loads towards its
+``shares``, and only ``legacy/placement.py`` uses the bounds.
+
 Rules:
     - The copies of a partition are spread evenly over all zones. No zone gets a second copy before
       each has one, nor a third before each has two, as far as it has members. So the failure of a
@@ -92,23 +96,23 @@ def zones_of(
     weights = [[members[index].weight for index in zone] for zone in zones]
     zone_shares = fair_shares(
         replicas * partitions,
-        [sum(each) for each in weights],
+        [sum(its_weights) for its_weights in weights],
         [partitions * base for base in bases],
         [partitions * most for most in mosts],
     )
-    planned = []
-    for zone, base, each, zone_share in zip(zones, bases, weights, zone_shares, strict=True):
+    quotas = []
+    for zone, base, its_weights, zone_share in zip(zones, bases, weights, zone_shares, strict=True):
         shares = [zone_share]  # Most zones of a large ring have only one member.
         if len(zone) > 1:
             lows = [partitions * (index in owning_all) for index in zone]
-            shares = fair_shares(zone_share, each, lows, [partitions] * len(zone))
+            shares = fair_shares(zone_share, its_weights, lows, [partitions] * len(zone))
         bounds = {
             index: min(partitions, max(floor(share * _LOAD_FACTOR), ceil(share)))
             for index, share in zip(zone, shares, strict=True)
         }
         extra = min(partitions, sum(bounds.values()) - partitions * base)
-        planned.append(Zone(base, extra, bounds, dict(zip(zone, shares, strict=True))))
-    return planned
+        quotas.append(Zone(base, extra, bounds, dict(zip(zone, shares, strict=True))))
+    return quotas
 
 
 def fair_shares(

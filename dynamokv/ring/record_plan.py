@@ -91,7 +91,7 @@ def in_each_region(
             or len(staying.intersection(region.owners[partition])) < wanted
         }
     # A partition's next owners are those of all regions together.
-    found = {}
+    moves = {}
     for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
         before = owners if move is None else move.next_owners
         parts = record.by_region(before)
@@ -101,8 +101,8 @@ def in_each_region(
         # A joint move is never redirected, and another order of the same owners is no move. A plan
         # that leads back to the present owners names them in their present order.
         if following and set(following) != set(before) and not is_joint:
-            found[partition] = owners if set(following) == set(owners) else following
-    return found
+            moves[partition] = owners if set(following) == set(owners) else following
+    return moves
 
 
 def plan_region(
@@ -198,7 +198,9 @@ def depends_on(record: RingRecord, node_id: NodeId, *, or_soon: bool = False) ->
         return False
     moves = (move for move in region.moves if move and (or_soon or move.phase is MovePhase.JOINT))
     groups = {*region.owners, *(move.next_owners for move in moves)}
-    return record.voters == (node_id,) or any(node_id in it and len(it) <= 2 for it in groups)
+    return record.voters == (node_id,) or any(
+        node_id in group and len(group) <= 2 for group in groups
+    )
 
 
 def stepped_aside(record: RingRecord) -> set[NodeId]:

@@ -96,8 +96,9 @@ class Replanning:
         self.presence = presence
         self.available = presence.available(record)
         self.heirs = presence.heirs(record)
-        self.present = presence.up | presence.awaited
+        self.present = presence.up | presence.awaited  # the members that are not absent
         self.residents = residents_of(record)  # not lost, and with a disk if the ring has disks
+        # The members that the record has as leaving or lost.
         self.departing = {m.node_id for m in record.members if m.state is not MemberState.UP}
         self.placed_n = placed_n(record)  # the copies that each partition is to have
         self.safe_n = min(record.n, limits.SAFE_COPIES)
@@ -107,7 +108,7 @@ class Replanning:
     def moves(self) -> Stepwise[Moves]:
         """The region's new moves. Each ``yield`` is a pause in which requests are served."""
         record = self.record
-        found = dict[int, Owners]()
+        new_moves = dict[int, Owners]()
         planned = self._most_pressing((yield from self._usual()) | (yield from self._detours()))
         yield
         for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
@@ -115,12 +116,13 @@ class Replanning:
                 continue
             before = owners if move is None else move.next_owners
             following = planned.get(partition, before)
+            # A partition that has to shrink does so in place of its planned move.
             following = self._shrunk(partition, following) or self._way_back(owners, following)
             if self._loses_quorum(owners, following):
                 following = owners
             if set(following) != set(before):
-                found[partition] = following
-        return found
+                new_moves[partition] = following
+        return new_moves
 
     def _usual(self) -> Stepwise[Moves]:
         """The planner's moves, as far as their new owners are available."""
@@ -152,7 +154,7 @@ class Replanning:
         crowded = self.available - takers
         # If an avoided member may soon be usable, a partition gives up no needed copy for a detour.
         is_patient = not avoided.isdisjoint(self.presence.awaited | self.presence.full | crowded)
-        found = {}
+        detours = {}
         for partition, chosen in planned.items():
             owners = record.owners[partition]
             # An owner that is away keeps its place, if the others are a quorum without it.
@@ -164,8 +166,8 @@ class Replanning:
             is_enough = len(following) >= min(len(owners), self.safe_n) or not is_patient
             helps = self._gains(owners, following) or (loses_owner and is_enough)
             if helps and self._has_sources(owners):
-                found[partition] = following
-        return found
+                detours[partition] = following
+        return detours
 
     def _gains(self, owners: Owners, following: Owners) -> bool:
         """Whether the move adds copies, without an extra copy that makes the quorum depend on one

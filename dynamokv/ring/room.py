@@ -2,8 +2,8 @@
 
 Each member tells the others its ``MemberRoom`` (``agreeing/rooms.py``). This module is the pure
 arithmetic over these reports. ``lacking`` says whether the end result of a change fits, so that a
-dry run can report that, or the change can be refused. A ``RoomLedger`` tells the leader whether the
-next moves fit. A member's limit is divided like this::
+dry run can report that, or the change can be refused. A ``RoomLedger`` tells the member that plans
+the moves whether the next ones fit. A member's limit is divided like this::
 
     0                                        95 %       97.5 %      limit
     | its data, and the moves that may begin | margin   | reserve   |
@@ -90,13 +90,13 @@ def lacking(after: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeI
 def rooms_after(after: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeId, MemberRoom]:
     """What the members would report once the moves of this record have ended."""
     average = partition_bytes(rooms)
-    found = {}
+    predicted = {}
     for node_id, partitions in _partitions_of(final_owners(after), rooms).items():
         room = rooms[node_id]
         gained = sum(_size(room, it, average) for it in partitions - room.held)
         growth = round(gained - average * len(room.held - partitions))
-        found[node_id] = room._replace(used=room.used + growth, held=frozenset(partitions))
-    return found
+        predicted[node_id] = room._replace(used=room.used + growth, held=frozenset(partitions))
+    return predicted
 
 
 def lacking_for_all(record: RingRecord, rooms: Mapping[NodeId, MemberRoom]) -> dict[NodeId, int]:
@@ -120,10 +120,10 @@ class RoomLedger:
         pairs = zip(record.owners, final_owners(record), strict=True)
         coming = _partitions_of([now + then for now, then in pairs], rooms)
         # By member: the partitions whose room is taken, and the bytes that are left.
-        self._booked = {it: coming[it] | room.held for it, room in rooms.items()}
+        self._booked = {node: coming[node] | room.held for node, room in rooms.items()}
         self._free = {
-            it: room.free - sum(_size(room, p, self._average) for p in coming[it] - room.held)
-            for it, room in rooms.items()
+            node: room.free - sum(_size(room, p, self._average) for p in coming[node] - room.held)
+            for node, room in rooms.items()
         }
 
     @property
@@ -191,6 +191,7 @@ def halted_at(
 
 
 def _size(room: MemberRoom, partition: int, average: float) -> float:
+    """The bytes that this member assumes for a partition."""
     return max(average, room.large.get(partition, 0))
 
 

@@ -5,7 +5,8 @@ owners by the same function as requests do (``regions.groups_at``), so none of t
 disagree with what a call would find.
 
 A request has to reach its consistency level in one or two sets of owners, the partition's *stages*.
-So ``stages[0]`` are its present owners, and a joint move adds its next owners.
+So ``stages[0]`` are its present owners. Late in a move, in its *joint* phase, the next owners are a
+second stage. The *sloppy* levels also count members that stand in for owners.
 """
 
 from __future__ import annotations
@@ -58,11 +59,11 @@ class GroupService:
         are_durable = any(in_memory.isdisjoint(stages[0]) for stages in self._partitions)
         counted = self._members - in_memory if are_durable else self._members
         present = [it for it in record.members if it.node_id in counted]
-        near = [it for it in present if not record.regions or it.region == region]
+        in_region = [it for it in present if not record.regions or it.region == region]
         copies = max(
             len(record.by_region(owners).get(region, ())) for owners, *_ in self._partitions
         )
-        has_majority = copies > 0 and len(near) >= replicas_needed(Consistency.QUORUM, copies)
+        has_majority = copies > 0 and len(in_region) >= replicas_needed(Consistency.QUORUM, copies)
         reached = {Consistency.ANY: bool(present), Consistency.SLOPPY_QUORUM: has_majority}
         return [int(level) for level, is_reached in reached.items() if is_reached]
 
@@ -79,8 +80,8 @@ class GroupService:
         """The partitions of which the group has no owner, or none in this region. A sloppy level
         takes their writes, but cannot read what was written before."""
         record = self._record
-        near = {it.node_id for it in record.members if region in (None, it.region)}
-        counted = self._members & near if record.regions else self._members
+        in_region = {it.node_id for it in record.members if region in (None, it.region)}
+        counted = self._members & in_region if record.regions else self._members
         return self._failing(lambda stages: not counted.isdisjoint(stages[0]))
 
     def incomplete(self) -> list[int]:
@@ -93,11 +94,11 @@ class GroupService:
         """The partitions by their *stages*: ``(owners,)``, or ``(owners, next_owners)`` in a joint
         move. A request needs its level in each stage. Many partitions have the same stages."""
         record = self._record
-        found = dict[tuple[Owners, ...], list[int]]()
+        by_stages = dict[tuple[Owners, ...], list[int]]()
         for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
             following = (move.next_owners,) if move and move.phase is MovePhase.JOINT else ()
-            found.setdefault((owners, *following), []).append(partition)
-        return found
+            by_stages.setdefault((owners, *following), []).append(partition)
+        return by_stages
 
     def _reaches(self, level: int, region: str, stages: tuple[Owners, ...]) -> bool:
         return all(
@@ -107,5 +108,5 @@ class GroupService:
         )
 
     def _failing(self, holds: Callable[[tuple[Owners, ...]], bool]) -> list[int]:
-        failing = (found for stages, found in self._partitions.items() if not holds(stages))
-        return sorted([partition for found in failing for partition in found])
+        failing = (group for stages, group in self._partitions.items() if not holds(stages))
+        return sorted([partition for group in failing for partition in group])

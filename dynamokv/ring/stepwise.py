@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 
 type Stepwise[T] = Generator[None, None, T]
+"""A computation that returns a ``T``. Each ``yield`` is only a pause, and passes no value."""
 
 
 def at_once[**P, T](function: Callable[P, Stepwise[T]]) -> Callable[P, T]:

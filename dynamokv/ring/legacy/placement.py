@@ -102,7 +102,7 @@ def place(topology: Topology) -> tuple[tuple[NodeId, ...], ...]:
 
 def _choose(zones: Sequence[Zone], near: Sequence[Sequence[int]], replicas: int) -> list[list[int]]:
     """The owners of each partition, as indices of members: first selects zones, then members in
-    each."""
+    each. ``near`` has, for each partition, all members in walking order."""
     partitions = range(len(near))
     zone_of = {index: number for number, zone in enumerate(zones) for index in zone.bounds}
     # Each zone holds ``base`` copies of every partition, and one further copy of up to ``extra``
