@@ -194,6 +194,7 @@ class _Private:
     """What the four classes share.
 
     Args:
+        run: the driver, which runs a call's generator to its end, by blocking or as a coroutine.
         carrier: the session that takes its reads to the ring.
     """
 
@@ -211,7 +212,9 @@ class _Private:
         return kind(self._run, self._scope.ordered(partition_key), self._session, self._carrier)
 
     def _twin(self, kinds: tuple[type[Any], type[Any]], run: Any, view: Access) -> Any:
-        """The asyncio version of this bucket if it is blocking, and the other way round."""
+        """The asyncio version of this bucket if it is blocking, and the other way round. ``kinds``
+        are the plain and the ordered class of that other API, ``run`` is its driver, and ``view``
+        is the carrier as that API uses it."""
         plain, ordered = kinds
         kind = ordered if self._scope.kind is ITEM else plain
         return kind(partial(run, view), self._scope, self._session, view)

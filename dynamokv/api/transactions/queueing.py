@@ -134,6 +134,8 @@ class TransactionTurn:
         now = scope.clock.monotonic
 
         def left() -> float:
+            """The seconds until the deadline. ``answered_at`` is when a caller of this queue was
+            last served, which restarts a default timeout."""
             nonlocal until
             if is_renewed:
                 until = max(until, turn.answered_at + scope.budget_ms / 1000)
@@ -146,6 +148,8 @@ class TransactionTurn:
             return seconds
 
         patience = inf if self.patience == inf else min(self.patience, left() / 2)
+        # ``turn.wait`` passes the seconds of each sleep to the lambda, which cuts them short at the
+        # deadline, or raises once that has passed.
         yield from turn.wait(patience, lambda it: min(it, left()), is_renewed=is_renewed)
         return now() + left()
 

@@ -57,7 +57,13 @@ _HASH_BYTES: Final = 16
 
 
 class RequestReceipt:
-    """The receipt of one write, whose token is the hash of its ``request`` id."""
+    """The receipt of one write, whose token is the hash of its ``request`` id.
+
+    Each attempt of the write's transaction calls ``first_answer``. If there is none, it applies the
+    write to its workspace (``space``), and calls ``add_token`` and ``add_to``. The workspace's
+    ``primary`` is the key that the commit locks (*holds*) first, and whose commit decides the
+    transaction.
+    """
 
     def __init__(self, scope: Scope, request: AtomicRequest) -> None:
         self._clock = scope.clock
@@ -100,7 +106,7 @@ class RequestReceipt:
 
     def add_to(self, space: Workspace, done: AtomicDone) -> None:
         """Let an attempt write the receipt for its answer, provided that there still is none."""
-        space.reads[self._name] = KeyCopy()
+        space.reads[self._name] = KeyCopy()  # read as missing: the commit fails if it exists
         if not done.applied:
             space.writes[self._name] = self._stored(version=0, number=REFUSED)
             # Naming a primary forces a commit in two phases. If the ring is out of space, the

@@ -129,7 +129,7 @@ class Workspace:
         """Repeat a step until all keys that it asks for are read. The step must do all its reads
         before its first write. It is then atomic among the concurrent calls of the transaction."""
         name = b""
-        found = None
+        fetched = None
         while True:
             with self._lock:
                 if not self._is_open:
@@ -137,13 +137,13 @@ class Workspace:
                         "this transaction has ended: use tx and its buckets only until the "
                         "function returns"
                     )
-                if found is not None:
-                    self.reads.setdefault(name, KeyCopy.found_by(found))
+                if fetched is not None:
+                    self.reads.setdefault(name, KeyCopy.found_by(fetched))
                 try:
                     return step()
                 except Unread as miss:
                     [name] = miss.args
-            found = yield from self._read(name)
+            fetched = yield from self._read(name)
 
     def in_order[T](self, name: bytes, write: Call[T]) -> Call[T]:
         """Make a write after this attempt's earlier writes of the same key. An earlier write may
@@ -157,6 +157,8 @@ class Workspace:
                 raise errors.Overloaded(keys.too_late)
             return min(seconds, left)
 
+        # A place in this workspace's queue for the key. ``enter`` is true if nobody is ahead.
+        # ``wait`` gets unlimited patience with the write ahead, but ``capped`` keeps the deadline.
         turn = Turn(self, name)
         try:
             if not turn.enter():
