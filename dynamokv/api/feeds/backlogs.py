@@ -1,9 +1,10 @@
 """Measures the backlogs of feeds: the changes that no follower has acknowledged yet.
 
-A backlog may have millions of records, too many to list. So only the first page of each queue is
-counted. The rest is estimated from *samples*: writers note a few randomly chosen records in a
-second, short list. The larger a record is, the more likely it is to be chosen. Because the list of
-samples is short, the cost hardly grows with the backlog.
+A feed stores its changes in several *queues* of *records*, one record for each commit that touches
+the queue. A backlog may have millions of records, too many to list. So only the first page of each
+queue is counted. The rest is estimated from *samples*: writers note a few randomly chosen records
+in a second, short list. The larger a record is, the more likely it is to be chosen. Because the
+list of samples is short, the cost hardly grows with the backlog.
 
 Rule: the first record of a backlog is confirmed by reading it. After a fault or a change of the
 topology, a listing also names deleted records, until their tombstones are collected. If those were
@@ -128,6 +129,9 @@ def sampled_bytes(feed: Feed) -> Call[int]:
 
 def _amounts_in(feed: Feed, queue: FeedQueue) -> Call[list[_Amount]]:
     """Measure one queue. Returns two amounts: the changes, and the copies of existing items."""
+    # A record's name begins with a time, its ``stamp``, and also tells its size (``weight``). The
+    # queue's position says what is acknowledged: all records with stamps below ``start``, and those
+    # in ``done``.
     position = yield from feed.position_of(queue)
     pages = RecordPages(queue.records, position.start, size=COUNTED_RECORDS)
     done = {*position.done}

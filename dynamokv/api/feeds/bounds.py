@@ -62,6 +62,7 @@ def give_up_if_forgotten(cached: Feed) -> Call[None]:
     with suppress(errors.DynamoKVError):
         feed = yield from _reloaded(cached)
         if feed.is_kept:
+            # For each queue, the follower that is to read it, or None.
             readers = assignment((yield from live_followers(feed)), len(feed.queues))
             if all(readers) or (yield from measure(feed)).size_bytes < BACKLOG_BYTES_MIN:
                 return

@@ -30,6 +30,8 @@ class Change[V = Any]:
     partition_key: Key | None
 
     def __init__(self, scope: Scope, fields: list[Any], held_version: int, is_copy: bool) -> None:
+        # ``fields`` is the change as the feed stores it. The two values are still encoded, and are
+        # empty for "no value". ``later_writes`` counts the key's later writes in the same commit.
         key, self._stored_old, self._stored_new, expires_ms, later_writes = fields
         self._scope = scope
         self._item: bytes = scope.prefix + key

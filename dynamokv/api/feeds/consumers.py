@@ -2,6 +2,9 @@
 
 A feed has several queues, which its followers share. A poll asks the ``Roster`` which queues are
 this follower's, lets a ``QueueReader`` read each, and merges their changes into one batch.
+A reader chooses its part of the batch in ``read``, checks in ``confirm`` that no other follower has
+taken its queue meanwhile, and hands the changes out in ``deliver``. They stay in its ``taken``
+until they are acknowledged. Setting its ``is_behind`` makes it list its queue at the next ``read``.
 
 A feed may be dropped or lost at any time, and then lacks changes: a *gap*. Only the bucket's
 catalog (the definitions of its indexes and feeds) shows that.
@@ -137,8 +140,8 @@ class FeedConsumer:
                 failures.append(error)
                 return False
 
-        found = yield from together([*map(read, readers)])
-        readers = [it for it, has_batch in zip(readers, found, strict=True) if has_batch]
+        have_batches = yield from together([*map(read, readers)])
+        readers = [it for it, has_batch in zip(readers, have_batches, strict=True) if has_batch]
         if readers or is_full:
             checks: list[Call[Any]] = [self._stored_feed(), *(it.confirm() for it in readers)]
             yield from together(checks)
@@ -176,6 +179,8 @@ class FeedConsumer:
         """Look the feed up in the present catalog. Raises ``FeedGap`` if changes may be missing."""
         catalog = yield from catalogs.load(self._scope)
         feed = catalog.feed(self.name)
+        # The bucket's *fence* is the lowest catalog version that the owners accept from a writer.
+        # A feed's id is the catalog version that has added it, so the fence should not be lower.
         if feed and feed.state == "ready" and feed.id > catalogs.fence_of(self._scope):
             catalog = yield from load_repaired(self._scope)  # writers may have ignored the feed
             feed = catalog.feed(self.name)

@@ -50,7 +50,11 @@ def checkpoint_of(feed: Feed) -> SharedCheckpoint:
 
 
 class FeedCopy:
-    """One caller's part in copying the items into a feed, after it has raised the fence."""
+    """One caller's part in copying the items into a feed, after it has raised the fence.
+
+    ``persist(start)`` repeats a step through faults of the ring, and ``persist.wait`` pauses. Both
+    raise once the timeout of ``create_feed`` has passed, so a pause of 0 only checks that timeout.
+    """
 
     def __init__(self, session: Access, feed: Feed, persist: Persistence) -> None:
         self._session = session
@@ -63,11 +67,11 @@ class FeedCopy:
         """Return once all items are copied, or the feed is no longer building."""
         backoff = Backoff(PAUSE_SECONDS_MIN, POLL_SECONDS_MAX)
         while (yield from self._is_building()):
-            found = yield from self._persist(self._shared.read)
-            if self._shared.has_builder(found):
+            checkpoint = yield from self._persist(self._shared.read)
+            if self._shared.has_builder(checkpoint):
                 yield from self._persist.wait(backoff.take(), "another caller copies the items")
-            elif (yield from self._persist(partial(self._shared.save, found))):
-                return (yield from self._copy_from(found.position))
+            elif (yield from self._persist(partial(self._shared.save, checkpoint))):
+                return (yield from self._copy_from(checkpoint.position))
 
     def _is_building(self) -> Call[bool]:
         catalog = yield from self._persist(partial(catalogs.load, self._feed.items))
@@ -77,11 +81,13 @@ class FeedCopy:
     def _copy_from(self, position: bytes) -> Call[None]:
         items = SettledItems(self._session, self._feed.items, self._persist, position)
         while True:
+            # The next items, by storage name, and the position at which the listing goes on.
             _, states, following = yield from items.take()
             while states:
                 yield from self._persist(partial(self._copy_some, states))
             if items.over or not (yield from self._is_building()):
                 return
+            # ``save`` is a compare-and-set against the version that ``read`` has seen.
             yield from self._persist(self._shared.read)
             yield from self._persist(partial(self._shared.save, BuildCheckpoint(following)))
             yield from self._persist.wait(0.0, "some items are copied")

@@ -129,11 +129,13 @@ class BaseFollower[V = Any](BaseReceiver):
                 if self._now() >= warn_at:
                     warn_at = self._now() + WARNING_SECONDS
                     _log.warning("%r cannot read its feed, and tries again: %s", self, error)
-            self._polled_at = -inf
-            yield max(0.0, min(backoff.take(), until - self._now()))
+            self._polled_at = -inf  # makes the next poll a full one
+            yield max(0.0, min(backoff.take(), until - self._now()))  # a pause, in seconds
 
     def _batch_by(self, until: float) -> Call[list[Change[Any]]]:
-        """Acknowledge, and poll until there is a batch, or this monotonic time has come."""
+        """Acknowledge, and poll until there is a batch, or this monotonic time has come. Between
+        two polls, sleep until a writer announces a record, the next full poll is due, or the leases
+        by which the followers share the queues need a look (``roster.due``)."""
         consumer = self._consumer
         yield from consumer.open()
         yield from consumer.acknowledge()

@@ -161,7 +161,7 @@ class _FeedChange:
         bound = max_backlog or USUAL_BACKLOG_BYTES
         wanted = StoredFeed(self._name, 0, "building", queues or USUAL_QUEUES, existing, bound)
         catalog, stored = yield from self._add(wanted)
-        if stored.is_kept:
+        if stored.is_kept:  # it is building or ready, so writers have to add their changes
             if queues not in (None, stored.queues) or (existing and not stored.existing):
                 raise errors.UsageError(
                     f"{self._subject} was created with queues={stored.queues} and existing="
@@ -201,6 +201,7 @@ class _FeedChange:
         return catalog, stored
 
     def _check_level(self) -> Call[None]:
+        """Raise ``UpgradeRequired`` while the ring may still go back to the previous release."""
         if not self._is_upgraded():
             # In a worker process, the copy of the ring's topology may be out of date. A request to
             # raise the fence to 0 changes nothing, but brings that copy up to date.
@@ -284,6 +285,8 @@ class _FeedChange:
     def _delete_keys(self, catalog: BucketCatalog) -> Call[None]:
         """Delete the keys of all feeds of this name that are dropped according to this catalog. A
         feed that was created since has an id above the catalog's version, and is spared."""
+        # ``rows`` is the reserved bucket with the keys of all feeds. There, the partition keys of
+        # this name's feeds begin with ``stem``, and go on with the feed's id in hexadecimal.
         rows, stem = place_of_feeds(self._scope, self._name)
         present = catalog.feed(self._name)
         spared = present.id if present and present.state != "dropping" else None

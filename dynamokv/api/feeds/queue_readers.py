@@ -96,7 +96,7 @@ class QueueReader:
         self._queue = queue
         self._token = token
         self._version = 0  # the position's version while this reader has the queue, else 0
-        self._start = self._floor = 0
+        self._start = self._floor = 0  # the position's ``start``, and the floor as last seen
         # Acknowledged, and still to be deleted. The scheduler's thread removes names from it.
         self._undeleted: set[RecordName] = set()
         self._read: _Records = {}  # read, and not acknowledged
@@ -197,6 +197,8 @@ class QueueReader:
         self._feed.wake_followers()
 
     def _take_queue(self, live: Collection[bytes]) -> Call[bool]:
+        """Enter this follower in the position as the queue's reader, unless another live follower
+        is its reader. Returns whether that has worked."""
         self._read = {}
         found = yield from calls.read(self._scope, self._queue.position, None, None)
         position = QueuePosition.decode(found.value)
@@ -262,6 +264,8 @@ class QueueReader:
         """Return the ``chosen`` records, together with every record that has an earlier change of
         one of their keys. An added record may change further keys, so the search is repeated until
         it adds nothing."""
+        # A change's ``_item`` is its key, and ``_held_version`` is the version that its commit gave
+        # that key.
         latest: dict[bytes, int] = {}  # by item, the highest version among its chosen changes
         added = chosen
         while added:

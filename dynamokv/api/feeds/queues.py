@@ -186,6 +186,8 @@ class FeedQueue:
 
     def __init__(self, scope: Scope, number: int) -> None:
         self.number = number
+        # The keys of each list begin with the queue's number and a letter: r for records, p for the
+        # further parts of long records, s for samples, and c for the samples of copies.
         self.records, self._parts, self.samples, self.copy_samples = (
             RecordList(scope, f"{number:x}{kind}") for kind in "rpsc"
         )
@@ -211,6 +213,7 @@ class Feed:
     """The keys of one feed of the bucket with the settings ``items``.
 
     Attributes:
+        stored: its name, id, state and options, as the bucket's list of feeds has them.
         scope: the options for requests to the feed's keys, which are passed as whole storage names.
         roster: the storage name of the list of its followers.
         channel: the name of the publish/subscribe channel that wakes the followers.

@@ -42,7 +42,8 @@ _ENTRY: Final = Struct(">8sQIH")
 
 
 class RosterEntry(NamedTuple):
-    """One follower. ``queues`` has a bit for each queue that it may read."""
+    """One follower. ``token`` is its random id. Its lease has the length ``lease_ms``, and ends at
+    the wall time ``until_ms``. ``queues`` has a bit for each queue that it may read."""
 
     token: bytes
     until_ms: int

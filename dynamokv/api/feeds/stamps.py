@@ -60,7 +60,8 @@ class StampClock:
         return time_at(max(0, self._clock.wall_ms() + self._offset_ms - MARGIN_MS))
 
     def admits(self, stamp: int, version: int, floor: int = 0) -> bool:
-        """Whether a record with this stamp and this lowest version may commit."""
+        """Whether a record with this stamp and this lowest version may commit. This also corrects
+        the estimate by that version, and after a refusal fixes the stamps for ``PIN_SECONDS``."""
         lag_ms = wall_ms_of(version - stamp)
         offset_ms = wall_ms_of(version) - self._clock.wall_ms()
         if stamp > version:

@@ -33,7 +33,9 @@ replaced by None, which makes the follower list its queues."""
 
 class Wakeups:
     """The listener of one follower. Any thread may use ``is_reliable``, ``take``, ``wait`` and
-    ``close``. The other methods run on the scheduler's thread."""
+    ``close``. The other methods run on the scheduler's thread, the thread that does the process's
+    background work. ``Channels`` calls the three ``on_`` methods, once ``_listen`` has subscribed.
+    """
 
     def __init__(self, scheduler: Scheduler, channel: bytes, now: Callable[[], float]) -> None:
         self.scheduler = scheduler
@@ -66,7 +68,9 @@ class Wakeups:
         self.scheduler.post_if_open(self._close)
 
     def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
-        """A message has arrived, or the subscription is confirmed, or messages were lost."""
+        """A message has arrived, or the subscription is confirmed, or messages were lost.
+        ``record`` is the encoded message, or a marker for one of the other two cases. Whatever
+        names no new record counts as None: anything may have changed."""
         self._subscription = subscription
         news = _news_in(record) if len(self._news) < NEWS_MAX else []
         self._news.update(news or [None])
