@@ -77,6 +77,7 @@ class ClassAdmission:
         self._reading = reading = _reading_of(entries)
         self._fingerprint = reading.fingerprint if reading else ""
         self._rules = ClassRules(entries, reading, self._record)
+        # Whether a validator, alias, option or serializer of the class may change an indexed field.
         self._has_code = bool(reading and (reading.conversions or reading.has_serializer))
         self._is_sampled = not self._has_code
         self._other_readers: dict[str, IndexReader] = {}
@@ -84,6 +85,7 @@ class ClassAdmission:
         self.is_proven = reading is None
         self.proofs_begun = 0
         self.latest_proof = 0
+        # The versions of the notes that stay, because this class cannot read their items.
         self._kept_notes: dict[Key, int] = {}
 
     @property
@@ -111,6 +113,8 @@ class ClassAdmission:
             # An older class, which has ``lost`` an indexed field, must not be recorded.
             is_older = bool(rules.lost) and not is_creator
             may_record = not (self.problem or rules.renamed or is_older)
+            # ``members`` are the names of a class's fields, and ``lacking`` are the indexed fields
+            # that it never stores.
             if may_record and reading.members != record.members and not reading.lacking:
                 record = yield from self._save_class(reading, record)
                 if reading.retyped(record.kinds):  # another class has just recorded other kinds
@@ -122,6 +126,8 @@ class ClassAdmission:
         return self
 
     def _needs_no_pass(self) -> bool:
+        """Whether the class need not read all items (a *pass*): it reads the indexed fields as they
+        are stored, or a class with the same reading has finished a pass. False without a class."""
         if (reading := self._reading) is None:
             return False
         return reading.reads_as_stored or self._proof_of(reading).has_passed(self._record)
@@ -143,6 +149,7 @@ class ClassAdmission:
         self._is_sampled = True
         if reader := proof.reader_in(self._record):  # old notes may remain to be read
             yield from proof.read_notes(session, reader, self._check_items, pace, self._kept_notes)
+        # ``noted_ms`` is set while writers may leave further notes, so each call has to prove anew.
         self.is_proven = self._needs_no_pass() and not (reader and reader.noted_ms)
         self.latest_proof = max(self.latest_proof, number)
 

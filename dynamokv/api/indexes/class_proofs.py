@@ -86,7 +86,7 @@ class ClassProof:
         return found if found and found.created == self._stored.created else None
 
     def has_passed(self, record: IndexReaders) -> bool:
-        """Whether the pass over the items is done."""
+        """Whether the pass over the items is done, which a cursor of None says."""
         return (reader := self.reader_in(record)) is not None and reader.cursor is None
 
     def pass_items(self, session: Access, check: CheckItems, pace: Pace) -> Call[IndexReaders]:
@@ -123,6 +123,8 @@ class ClassProof:
     ) -> Call[None]:
         """Check the noted items, and delete their notes. ``kept`` collects the versions of the
         notes whose items this class cannot read, so that it does not try those again."""
+        # Writers leave notes only while the reader's notes are *on*: since the time ``noted_ms``,
+        # which is 0 for off. Turn them off after a while. A writer that needs them turns them on.
         if 0 < reader.noted_ms < self._items.clock.wall_ms() - NOTES_ON_MS:
             yield from self._change(lambda it: it and it._replace(noted_ms=0))
         pages = AtomicRangePages(self._notes)
@@ -143,6 +145,7 @@ class ClassProof:
     def _take_notes(
         self, session: Access, notes: list[Key], check: CheckItems, kept: dict[Key, int]
     ) -> Call[None]:
+        """``read_notes`` for these notes. The value of a note is the key of its item."""
         reads = [calls.read(self._notes, it, default=None, timeout=None) for it in notes]
         found = dict(zip(notes, (yield from together(reads)), strict=True))
         items = {

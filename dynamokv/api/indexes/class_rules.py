@@ -136,6 +136,7 @@ class ClassRules:
         # Hidden: the application's object has a value in the field, but the class's serializer does
         # not store it.
         is_hidden = _attribute_at(steps, calls.decode(items, after)) is not None
+        # ``may_lack`` is false if the recorded class requires the field, or has a default for it.
         if is_hidden or (is_checked and not may_lack(self._members, steps, plain)):
             raise errors.UsageError(self._no_longer_stored(path))
 

@@ -56,6 +56,7 @@ class FunctionTrial:
         """Compare the entries of a sample of this size."""
         if self.is_final:
             return
+        # Both are by item: ``listed`` has an entry that points at it, and ``items`` its content.
         listed, items = yield from sample(self._session, self._entries, size)
         indexed = listed.keys() & items
         with suppress(_Differs):
@@ -66,7 +67,9 @@ class FunctionTrial:
         self.is_final = bool(indexed) and not self.problem
 
     def pass_items(self, pace: Pace) -> Call[None]:
-        """Compare the entries of all items, unless that was done for the same class."""
+        """Compare the entries of all items, unless that was done for the same class. The ring keeps
+        the progress under a hash of the class's schema. ``pace`` is called between the steps, and
+        may raise to end this call's part of the pass."""
         typed = self._entries.items.serializer
         if type(typed) is TypedSerializer and self._stored.is_complete and not self.problem:
             name = whole_fingerprint(typed.value_type.schema)

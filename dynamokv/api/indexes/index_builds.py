@@ -100,18 +100,18 @@ class IndexBuild(IndexCheck):
         backoff = Backoff(PAUSE_SECONDS_MIN, POLL_SECONDS_MAX)
         has_led = False
         while (yield from self._is_building()):
-            found = yield from self._persist(self._shared.read)
-            if found.left_out:  # an earlier release has skipped odd items, so start again
-                found = BuildCheckpoint(adding=found.adding, saved_ms=found.saved_ms)
-            self._checkpoint = found
-            self._tally = found.tally()
+            checkpoint = yield from self._persist(self._shared.read)
+            if checkpoint.left_out:  # an earlier release has skipped odd items, so start again
+                checkpoint = BuildCheckpoint(adding=checkpoint.adding, saved_ms=checkpoint.saved_ms)
+            self._checkpoint = checkpoint
+            self._tally = checkpoint.tally()
             # A recent checkpoint shows that another caller builds. Otherwise the caller that saves
             # it first, by a compare-and-set, takes over.
-            if self._shared.has_builder(found):
+            if self._shared.has_builder(checkpoint):
                 self._report_progress()
                 reason = f"another caller has built it for {self._tally.counts['items']:,} items"
                 yield from self._persistence.wait(backoff.take(), reason)
-            elif (yield from self._persist(partial(self._shared.save, found))):
+            elif (yield from self._persist(partial(self._shared.save, checkpoint))):
                 has_led = True
                 yield from self._lead()
         if has_led:
@@ -195,6 +195,8 @@ class IndexBuild(IndexCheck):
         saved = self._checkpoint.position
         items = SettledItems(self._session, self._items, self._persistence, saved)
         while not items.over:
+            # ``states`` has the next items, and ``following`` is the position after them. ``heads``
+            # are their records without the values, by which ``_changed`` detects later writes.
             heads, states, following = yield from items.take()
             wanted = self._count_and_list_entries(states)
             names = [entry for entry, _ in wanted]
@@ -243,7 +245,7 @@ class IndexBuild(IndexCheck):
             scope = self._raw_scope
             _, content, expires_ms, _ = self._entries.pointer_to(item, state)
             left_ms = min(expires_ms - scope.clock.wall_ms(), limits.DURATION_MS_MAX)
-            ttl_ms = expires_ms and max(1, left_ms)
+            ttl_ms = expires_ms and max(1, left_ms)  # 0 for an entry that never expires
             is_repeated = (entry, item) in tried
             tried.add((entry, item))
             done = yield from ask(

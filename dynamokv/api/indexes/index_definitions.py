@@ -107,36 +107,36 @@ def keys_in(index: Index[Any], value: object) -> list[tuple[Any, Any]]:
         keys = index.key(value)
         if isinstance(keys, tuple) and len(keys) != 2:
             raise TypeError("a tuple must be (partition key, sort key); each may be a tuple too")
-        first, second = keys if isinstance(keys, tuple) else (keys, ())
-        return [] if first is None or second is None else [(first, second)]
+        partition_key, sort_key = keys if isinstance(keys, tuple) else (keys, ())
+        return [] if partition_key is None or sort_key is None else [(partition_key, sort_key)]
     fields = []
     for steps in index._paths:
-        found: Any = value
+        part: Any = value
         for step in steps:
-            if type(found) is not dict or step not in found or (found := found[step]) is None:
+            if type(part) is not dict or step not in part or (part := part[step]) is None:
                 # A list on the way to the field is an error. But if the list is empty, or is the
                 # item's whole value, the item is only left out.
-                if type(found) is list and found and found is not value:
+                if type(part) is list and part and part is not value:
                     raise TypeError(
                         f"{'.'.join(steps)!r} leads through a list, and a path only through "
                         "dicts: copy those fields into a list of their own, for each="
                     )
                 return []
-        fields += [found]
-    first = fields[0]
-    second = (*fields[1:],)
+        fields += [part]
+    partition_key = fields[0]
+    sort_key = (*fields[1:],)
     if index.each is None:
-        if type(first) is list:
+        if type(partition_key) is list:
             raise TypeError(f"{index.field!r} is a list, whose elements only each= can index")
-        return [(first, second)]
-    if not isinstance(first, (list, tuple, set)):
-        raise TypeError(f"{index.each!r} must be a list, not a {type(first).__name__}")
+        return [(partition_key, sort_key)]
+    if not isinstance(partition_key, (list, tuple, set)):
+        raise TypeError(f"{index.each!r} must be a list, not a {type(partition_key).__name__}")
     # When daylight saving time ends, an hour is repeated. ``==`` takes two times of one zone for
     # equal even if they lie in different runs of that hour, so ``fold`` is compared too.
-    elements = {(it, getattr(it, "fold", 0)) for it in first if it is not None}
+    elements = {(it, getattr(it, "fold", 0)) for it in partition_key if it is not None}
     if len(elements) > ELEMENTS_MAX:
         raise ValueError(f"{len(elements):,} distinct elements, the limit is {ELEMENTS_MAX}")
-    return [(it, second) for it, _ in elements]
+    return [(it, sort_key) for it, _ in elements]
 
 
 def _steps_of(path: object) -> list[str]:

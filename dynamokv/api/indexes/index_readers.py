@@ -104,9 +104,9 @@ class IndexReader(NamedTuple):
         """Whether the reader's classes are certain to read an item with these stored types
         unchanged, so that the item needs no note."""
         return self.types is not None and all(
-            it in own or (ANY in own and it != MISSING)
-            for path, own in self.types.items()
-            for it in types[path]
+            stored_type in unchanged or (ANY in unchanged and stored_type != MISSING)
+            for path, unchanged in self.types.items()
+            for stored_type in types[path]
         )
 
 
@@ -137,6 +137,7 @@ class IndexReaders(NamedTuple):
     @property
     def duties(self) -> object:
         """The part of the record that writers have to obey. A change of it raises the fence."""
+        # The reader of an index by a function has empty ``types``, and asks nothing of writers.
         readers = [(name, it) for name, it in self.readers.items() if it.types != {}]
         return self.kinds, {name: (it.created, it.noted_ms) for name, it in readers}
 

@@ -54,6 +54,8 @@ def sample(
 def remember_counterexample(entries: IndexEntries, item: bytes, entry: bytes | None = None) -> None:
     """Have this member or client try its code on this item before it relies on the index again.
     ``entry``, if given, is an entry that points at the item."""
+    # The member's or client's cache. It has a counterexample for each index, under the prefix of
+    # the index's entries (``stem``), and the results of trials, each under its bucket's prefix.
     catalogs = entries.items.catalogs
     catalogs.counterexamples[entries.stem] = item, entry
     for bucket, subject in catalogs.trials.copy():

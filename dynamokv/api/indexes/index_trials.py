@@ -200,12 +200,15 @@ class IndexTrials:
         return self._try(self._subject(kept, stored, version), start, repeats_failed)
 
     def _try(self, subject: Hashable, start: Start, repeats_failed: bool) -> Call[Any]:
-        """The result of a trial, which is made unless it is known."""
+        """The result of a trial, which ``start`` makes unless it is known. Each kind of result has
+        ``problem``, a text that is empty if all is well, and ``is_final``. With ``repeats_failed``,
+        a problem that an earlier call has found is checked again."""
         known = self._known(subject)
         if known and (subject in self._made or not (repeats_failed and known.problem)):
             return known
         with TransactionTurn(self._scope) as turn:
             yield from self._wait_for(turn)
+            # Make the trial, unless another call has brought a new result during the wait.
             if (result := self._known(subject)) in (None, known):
                 result = yield from self._paced(start)
         self._made[subject] = result
@@ -222,6 +225,7 @@ class IndexTrials:
         return trial
 
     def _prove(self, admission: ClassAdmission, session: Access) -> Call[None]:
+        """Have the class read the items that it has yet to check, before it relies on the index."""
         pace = self._pace(PROOF_SHARE)
         begun = admission.proofs_begun
         with TransactionTurn(self._scope) as turn:

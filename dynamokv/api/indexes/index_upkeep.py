@@ -176,6 +176,7 @@ class IndexUpkeep:
         """Add the change of an item, and of its index entries, to the transaction's workspace. If
         this raises, it has added no write."""
         changes = {item: after}
+        # Refuse the write if the application relies on a declared index that was never created.
         for index in self._unstored() if self._scope.indexes else ():
             if index.unique or self.trials.has_entries(index.name):
                 raise _not_created(index, self._scope)
@@ -185,6 +186,8 @@ class IndexUpkeep:
                 if after.content.startswith(UNFIT):
                     raise _unfit(item, after.content)
                 before = space[item].content
+                # This raises if the class or function does not suit the index. It returns *notes*,
+                # small keys that tell other classes to check this item.
                 changes |= self.trials.check_write(
                     entries, stored, self.known.catalog.version, item, before, after.content
                 )
@@ -213,10 +216,10 @@ class IndexUpkeep:
         declared = scope.indexes.entries if scope.indexes else {}
         for stored in known.catalog.indexes:
             if stored.state != "dropping":
-                own = declared.get(stored.name)
-                entries = known.by_fields.get(stored.name, own)
-                if own is not None or entries is None:
-                    check_declaration(own and own.index, stored, scope)
+                declaration = declared.get(stored.name)
+                entries = known.by_fields.get(stored.name, declaration)
+                if declaration is not None or entries is None:
+                    check_declaration(declaration and declaration.index, stored, scope)
                 assert entries is not None
                 kept += [(entries, stored, stored.is_complete)]
         return kept

@@ -74,7 +74,7 @@ class QueryHints:
         if not is_empty:
             if note_if_first(self._bucket, (self._shape, "listed")):
                 self._use_looks(LOOKS)  # these types can find entries, so no miss is examined
-        elif not is_noted(self._bucket, (self._shape, LOOKS - 1)):
+        elif not is_noted(self._bucket, (self._shape, LOOKS - 1)):  # the last look is still unused
             self._refuse((yield from self._look_around(request)))
             self._use_looks(1)
 
@@ -108,6 +108,7 @@ class QueryHints:
         for other in islice(_lookalikes(given), LOOKALIKES_MAX):
             with suppress(ValueError):  # no valid key
                 names[other] = place.ordered(stem + sort_key(other)).prefix
+        # Yielding a list of requests sends them all, and gives their replies in the same order.
         replies = (yield [sample._replace(names=[it]) for it in names.values()]) if names else []
         for parts, reply in zip(names, replies, strict=True):
             if type(reply) is not RangeListed or not reply.sort_keys:

@@ -47,6 +47,7 @@ class SettledItems:
     """The items of the bucket with the settings ``items``, in steps.
 
     Args:
+        persist: repeats a request through faults of the ring, until the caller's timeout.
         start: the position at which an earlier step has ended; empty for the first.
     """
 
@@ -102,7 +103,7 @@ class SettledItems:
         while True:
             page = yield from self._persist(self._next_page)
             wall_ms = self._items.clock.wall_ms()
-            unknown = {}
+            to_settle = {}
             for row, record in zip(page.keys, page.records, strict=True):
                 item = row[ROW_PREFIX_BYTES:]
                 value = records.only_value(record)  # None if the owners have different ones
@@ -115,9 +116,9 @@ class SettledItems:
                     states[item] = KeyCopy(agreed.version, agreed.content, agreed.expires_ms)
                     size += len(agreed.content)
                 elif value is None or records.has_value(record):
-                    unknown[item] = partial(self._settle, item, is_disputed=value is None)
-            found = yield from each_of([*unknown.values()], limits.CALLS_AT_ONCE, self._persist)
-            states.update(zip(unknown, found, strict=True))
+                    to_settle[item] = partial(self._settle, item, is_disputed=value is None)
+            found = yield from each_of([*to_settle.values()], limits.CALLS_AT_ONCE, self._persist)
+            states.update(zip(to_settle, found, strict=True))
             size += sum(len(it.content) for it in found)
             if self._pages.over or len(heads) >= STEP_ITEMS or size >= limits.CALLS_AT_ONCE_BYTES:
                 return heads, {k: it for k, it in states.items() if it.content}, page.following

@@ -11,6 +11,10 @@ queue, and with each of them the later writes of the same key. It applies them i
 *workspace* (the transaction's reads and writes), and makes one attempt to commit that. Meanwhile
 the next writes gather. A leader that finds no other write commits alone, at once.
 
+``IndexedWrite`` makes a ``SharedWrite`` for each write, and calls ``wait_for_key`` and ``commit``.
+These calls are generators. They yield requests, and get the replies, or they yield the seconds of a
+pause. A *turn* is a place in one of the queues.
+
 Rules:
     - A shared commit gives a write either its answer or ``Indeterminate``. After any other error
       the write tries again alone, so that it never fails because of another write.
@@ -143,7 +147,7 @@ class SharedWrite:
             with self._enter_bucket_queue() as turn:
                 if turn.is_behind and (done := (yield from self._wait(turn))):
                     return done
-                if self.attempts > attempts:
+                if self.attempts > attempts:  # another leader took it, and gave no answer
                     continue
                 yield JOIN_SECONDS
                 if not (others := self._writes_to_share_with(turn)):
@@ -186,6 +190,7 @@ class SharedWrite:
                 self.until = yield from turn.wait(self.scope, self.until)
             except errors.Overloaded as error:
                 timed_out = error
+            # Take the write back. If a commit has it, ``setdefault`` returns that commit instead.
             while not self.answer and (commit := self._owner.setdefault(None, None)):
                 if turn is self.bucket_turn:
                     turn.leave()  # the next leader need not wait for this commit
