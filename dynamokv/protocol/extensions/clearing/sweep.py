@@ -158,6 +158,7 @@ class ClearSweep(BackgroundTask):
             keys, as_batch = self._deletes.pop()
             if keys := self._victims(keys):
                 return self._delete(keys, as_batch=as_batch)
+        # The *orphans* are the parts of large entries whose heads have been deleted.
         if in_memory([*self._heads]) and (parts := self._take_orphans()):
             return self._send(
                 [conditional_delete(self.state, it, expected=atomic.ANY_VERSION) for it in parts]
@@ -165,7 +166,8 @@ class ClearSweep(BackgroundTask):
         if self._heads or self._orphans:
             return []  # their rows are being fetched
         if self._ranges:
-            return self._read(now) if self.has_turn(now) else []  # the background rate allows it
+            # ``has_turn``: the rate limit of background work lets this task read now.
+            return self._read(now) if self.has_turn(now) else []
         if now >= self._pass_at:
             self._begin_pass(now)
         else:

@@ -138,7 +138,8 @@ class WaitingWrites:
         return min(size_bytes, self._store.limit_bytes * WAITING_SHARE_MAX)
 
     def hold(self, origin: Origin, message: Any) -> list[Effect] | None:
-        """Let a message of ``WRITES`` wait, or refuse it. ``None`` if it may go on."""
+        """Let a message of ``WRITES`` wait, or refuse it. ``None`` if it may go on. ``origin``
+        identifies the request: its sender, and the sender's id for it."""
         state = self._state
         evictor = self._evictor
         size_bytes = message_bytes(message)
@@ -169,6 +170,7 @@ class WaitingWrites:
         return [Defer(origin, message, write)]
 
     def _wake(self, now: float, *, is_urgent: bool = False) -> None:
+        """Wake the evictor, and have the node tick by the time at which the evictor is now due."""
         due = self._evictor.due
         self._evictor.wake(now, is_urgent=is_urgent)
         if self._evictor.due != due:

@@ -101,6 +101,7 @@ class Oversize:
             self._surveyed_at = now
             self._survey()
         staying = min(self._staying_bytes, self._store.used_share * room)
+        # Parts that the survey has seen among the data that stays are counted in ``staying``.
         needed = sum(size for name, size in parts.items() if name not in self._staying)
         if is_marked:
             return staying + needed <= room * TARGET

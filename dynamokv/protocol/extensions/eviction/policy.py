@@ -98,16 +98,16 @@ def lowest(values: Sequence[Rated], room_bytes: float) -> list[Rated]:
     # Busy values beyond the protected segment may go all the same.
     surplus_bytes = busy_bytes - room_bytes * PROTECTED_SHARE
     left_bytes = sum(it.size_bytes for it in values) * LOWEST_SHARE
-    found: list[Rated] = []
+    victims: list[Rated] = []
     for value in sorted(values):  # the lowest priority first
-        if left_bytes < 0 or len(found) > len(values) * LOWEST_SHARE:
+        if left_bytes < 0 or len(victims) > len(values) * LOWEST_SHARE:
             break
         is_busy = value.due_ms > demand_ms
         if not is_busy or surplus_bytes > 0:
-            found.append(value)
+            victims.append(value)
             left_bytes -= value.size_bytes
             surplus_bytes -= value.size_bytes if is_busy else 0
-    return found
+    return victims
 
 
 def _latest_demand_ms(values: Sequence[Rated], least_bytes: float) -> int:

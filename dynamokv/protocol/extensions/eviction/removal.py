@@ -140,6 +140,7 @@ class Remover:
     def begin(self, victims: Sequence[Candidate], now: float) -> list[Effect]:
         """Send the requests, in batches. A victim with a ``version`` is an atomic key."""
         self.victims = victims
+        # If this member may not write, nothing is sent, and ``poll`` finds the victims unchanged.
         self._may_repeat_deletes = self._may_write()
         self._is_cold = not self._has_rows()
         if not self._may_repeat_deletes or self._is_cold:

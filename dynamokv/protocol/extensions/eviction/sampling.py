@@ -219,6 +219,7 @@ class Sample:
             room: the store's target size, divided by its present size.
             with_small: small values may go too.
         """
+        # The bytes that the sample's marked values may take once the store has its target size.
         room_bytes = self._read_bytes * room - self._unmarked_bytes
         lowest = policy.lowest([*self.marked.values()], room_bytes)
         self._cutoff = lowest[-1].priority if lowest else 0.0
@@ -231,6 +232,7 @@ class Sample:
         expiring.sort(key=lambda it: -it.expires_ms)
         self._lowest = [it for it in ranked if with_small or not it.is_small]
         self._expiring = [it for it in expiring if with_small or not it.is_small]
+        # While there are cleared values to remove, no live value is a victim.
         if self._expiring and self._expiring[-1].expires_ms == CLEARED_MS:
             self._lowest = []
         return bool(self._lowest) or self._has_expired()

@@ -141,6 +141,8 @@ class UseTimes:
         return tag, at, (reads, last_ms - span_ms, last_ms)
 
     def _store(self, tag: bytes, at: int, reads: int, first_ms: int, last_ms: int) -> None:
+        """Write a history into the slot at the offset ``at``. If ``_find`` has given a negative
+        offset, the key takes the slot of the least read key in its set."""
         span_ms = min(last_ms - first_ms, STAMP_MASK)
         if reads > READS_MAX:
             span_ms = span_ms * READS_MAX // reads  # which keeps their rate

@@ -105,7 +105,7 @@ class AtomicBatchOp(PaxosRound):
         # Deciding on a lock resets its expiry timer, even if the decision is then discarded. So a
         # batch with locks is decided only once, after its Prepare.
         has_locks = any(map(is_lock_row, self.keys))
-        may_skip = not has_locks and all(call.action != READ for call in self.calls)
+        may_skip_prepare = not has_locks and all(call.action != READ for call in self.calls)
         is_read = not is_write(self.request)
         for key in dict.fromkeys(self.keys):
             if is_read and self._cut_before(state, key):
@@ -119,10 +119,12 @@ class AtomicBatchOp(PaxosRound):
             self.records[key] = record = state.reader.newest(key) or records.ABSENT
             self.registers[key] = register = latest(record)
             self.stored_bytes += len(record)
-            may_skip = may_skip and self._updater.partitions.is_prepared(
+            # ``is_prepared``: this member wrote the value under this ballot, or has run a Prepare
+            # for the whole partition. Either way, it has the key's latest value.
+            may_skip_prepare = may_skip_prepare and self._updater.partitions.is_prepared(
                 key, ballot, record, register
             )
-        return self._decide(state, has_promises=False) if may_skip else self._prepare(state)
+        return self._decide(state, has_promises=False) if may_skip_prepare else self._prepare(state)
 
     def _cut_before(self, state: ExtendedState, key: bytes) -> bool:
         """Drop the reads from this key on, if the records before it already fill an answer. Returns

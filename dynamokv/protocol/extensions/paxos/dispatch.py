@@ -48,6 +48,7 @@ def _leads(state: ExtendedState, name: bytes) -> bool:
     """Whether this node is the owner that coordinates a key, and can do so."""
     is_first = state.proposer.coordinator_of(name) == state.node_id
     key, _ = state.ring.locate(name)
+    # An owner cannot coordinate while its copy of the partition may lack data.
     return is_first and not acceptor.awaits_repair(state, key, eligibility.PROPOSE)
 
 
@@ -95,6 +96,7 @@ class AtomicCoordinator:
         if peer != LOCAL:
             if not self.is_new((peer, origin.id, request.version)):
                 return []
+            # ``distances`` is empty unless some member is far away.
             if state.round_trips.distances and passes_on(state, peer, request.names[0]):
                 return self._pass_on(origin, request, submit)
         return self.start(origin, request)

@@ -131,7 +131,7 @@ class Lookahead:
         self._open[prepare.id] = quorum
         effects: list[Effect] = []
         for owner in quorum.owners:
-            if why_not := state.why_not(owner):
+            if why_not := state.why_not(owner):  # it is down, stalled or overloaded
                 quorum.leave_out(owner, why_not)
             elif owner != state.node_id:
                 effects += self._calls.send((prepare.id, owner), owner, prepare)

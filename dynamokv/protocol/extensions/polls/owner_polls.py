@@ -106,6 +106,7 @@ class OwnerPolls:
         state = self._state
         self.due = inf
         for owner, link in list(self._links.items()):
+            # A session begins only at an owner that is up, and has named its protocol version.
             is_able = owner in state.peers.up and state.features.has_answered(owner)
             may_begin = is_able or owner == state.node_id
             # A session that works goes on, even if the failure detector distrusts its owner.

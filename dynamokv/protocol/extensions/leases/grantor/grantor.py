@@ -45,8 +45,15 @@ from dynamokv.wire.messages.loans import Recalling
 
 
 class Grantor:
-    """One member as a grantor. ``handlers``, ``gated`` and ``events`` mean the same as in the class
-    ``Mechanism``."""
+    """One member as a grantor. It decides on the holders' messages. ``_grants`` keeps the leases,
+    ``_answers`` the answers that wait for holders, and ``_loans`` what this member has lent to its
+    own *borrowers*, the processes that cache its records.
+
+    Attributes:
+        handlers: the handlers of messages, by type.
+        gated: the same for requests that are served only if their sender agrees on the owners.
+        events: the handlers of what follows a write to this member's disk, by type.
+    """
 
     def __init__(self, state: ExtendedState) -> None:
         self._state = state
@@ -162,6 +169,8 @@ class Grantor:
         # peers have confirmed that the disk is current (``in_grace``), and while borrowers still
         # have to drop the copies of earlier leases.
         is_unsure = health.in_grace or self._loans.recalls_of_earlier_leases()
+        # A key counts as changing while a write of it is on its way to the disk (``staged``), or
+        # while a borrower has yet to drop its copy.
         recalled = [] if is_unsure else [it.keys or () for it in self._loans.recalls.values()]
         return self._summaries.summary_of(
             id,

@@ -76,6 +76,8 @@ class GrantedLease(StallBudget):
             last request that has added an owner to ``without``. It is 0 otherwise.
         strikes: by how many the holder's slow intervals between renewals outnumber its quick ones.
         waits: for each answer since the last renewal, the seconds that it waited for the holder.
+        stalled_seconds: a leaky bucket of the time for which the holder has delayed answers. It is
+            inherited, and ``add_stall`` updates it.
         excused: the requests for which the holder waits for its own borrowers. It maps each request
             id to the end of the time allowed for that. These requests are not added to ``waits``.
     """
@@ -106,6 +108,7 @@ class Grants:
         former: the holders that are no longer members. A forced recovery takes their partitions
             away without a move that would wait for their leases, so they count as holders of every
             key.
+        term: ``term.seconds`` is the *lease time*, the longest lease that this member grants.
         pauses: by holder, until when it is refused, and for how many seconds.
         answered: the latest atomic writes, each as its keys and the digests of its records. The
             code that answers a write appends it, and ``make_notices`` moves it to ``untold``.

@@ -108,6 +108,7 @@ class Accounting:
             # because the first read after such a write needs a quorum even with leases.
             self.balance.estimate(new.misses + new.other_hits - new.unsettling, new.writes, now)
             earned = 0
-        # Refill the token bucket that limits new keys in the read table.
+        # ``allowance`` is a token bucket, which limits the new keys in the read table. With leases,
+        # it keeps its tokens and earns one for each hit in the table. Each renewal adds some more.
         copies.allowance = min(earned + self._copies_per_renewal, balance.COPIES_AT_ONCE)
         return new

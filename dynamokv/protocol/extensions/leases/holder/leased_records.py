@@ -88,7 +88,10 @@ class LeasedCopies:
     """The copies of one member; without a table, it has none.
 
     Attributes:
-        settled: the settled keys, for the test ``key in settled``.
+        settled: the settled keys, for the test ``key in settled``. It knows them by whole branches
+            of the Merkle trees, and lists the exceptions: ``unsettled`` has keys with the time at
+            which they became so, and ``missed`` those of them whose write this holder may lack.
+            ``was_cached`` has the keys that have left the table only because of a staged write.
         loans: the copies that are lent to borrowers.
         distrust_borrowed: drops the borrowed copy of a key, by its name.
         partitions: the partitions that have all the leases they need, though the leases may have
@@ -281,9 +284,10 @@ class LeasedCopies:
         assert table is not None  # only a holder follows writes, and a holder has a table
         now = self._clock.monotonic()
         for key, record in rows:
-            # An atomic key is unsettled even without leases, because its branch stays decided for
-            # later leases. An ordinary key is unsettled only under leases, and only if its row is
-            # removed. If it is unsettled already, its time is updated.
+            # An atomic key is unsettled even without leases, because the proof that Paxos has
+            # chosen the values of its branch is kept for later leases. An ordinary key is unsettled
+            # only under leases, and only if its row is removed. If it is unsettled already, its
+            # time is updated.
             if is_atomic_row(key) or (leased and (record is None or key in settled.unsettled)):
                 settled.unsettled[key] = now
                 self.unsettling += 1

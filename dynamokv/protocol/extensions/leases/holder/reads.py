@@ -37,7 +37,7 @@ class LocalReads:
         copies: the records that this member may show under its own leases.
         excuse: tells a coordinator that its request, given by id, waits for this member's
             borrowers. So the delay does not cost this member its lease.
-        run: the id of this member's run.
+        run: a random id that is new at each start of this member.
 
     Attributes:
         requests: the types of requests to pass to ``read``.
@@ -77,7 +77,8 @@ class LocalReads:
 
     @property
     def hits(self) -> int:
-        """How many keys this host has read locally, through this class or from the read table."""
+        """How many keys this host has read locally: through this class, or from the *read table*,
+        the cache of copies that other threads and processes read directly."""
         table = self._copies.table
         # The table counts all its hits. Subtract ``table_reads``, the hits that came through this
         # class, to get the hits of callers that read the table directly.
@@ -103,6 +104,7 @@ class LocalReads:
             return None
         if state.ring.owns_all or state.ring.owns(names[0]):
             self._holder.on_miss(len(names))
+            # *Unsettled*: the leases run, but this member's record is not known to be the latest.
             cause = "unsettled" if self._running and self._is_leased(names[0]) else "no_lease"
         else:
             cause = "not_borrowed"

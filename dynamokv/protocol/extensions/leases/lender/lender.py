@@ -139,6 +139,8 @@ class Lender:
             if self._copies.durable(LENDING_ROW) != LENDING:
                 return self._write_row()
             loan = loans.running[request.run] = Loan(request.run, state.new_id(), now)
+        # Ignore a duplicate or overtaken request, and a borrower that has left a recall unanswered
+        # for too long. A distant borrower gets more time.
         patience = state.patience(self._lease_seconds * OVERDUE_SHARE, (peer,))
         if request.number <= loan.number or loans.is_overdue(loan, now - patience):
             return []

@@ -192,11 +192,11 @@ class ChannelPublisher:
             if peers.connecting.get(owner, 0) > now:
                 return []  # its first connection is still awaited: wait too, to keep the order
         # No owner is left. ``next_attempt`` returns when to try them all again, or 0 to give up.
-        if turn := next_attempt(
+        if retry_at := next_attempt(
             state, call.request, call.deadline, has_waited=call.paused_until > -inf
         ):
             call.tried.clear()
-            call.paused_until = turn
+            call.paused_until = retry_at
             return []
         return self._fail(call, "no owner of the channel has taken the message")
 

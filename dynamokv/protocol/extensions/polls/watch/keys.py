@@ -205,6 +205,7 @@ class KeySessions(PollSessions[KeyWatch]):
 
     def _confirmation(self, session: PollSession[KeyWatch], now: float) -> tuple[float, list[int]]:
         """Up to when the keys of a session are confirmed, and the handles of those that are not."""
+        # For each set of owners, the latest time up to which a majority of them has reported.
         times = {
             groups: agreement.majority_time(self._confirmed, groups) for groups in self._by_groups
         }
@@ -266,7 +267,7 @@ class KeySessions(PollSessions[KeyWatch]):
 
     def _judge(self, watch: KeyWatch) -> None:
         """Find the state of a key after its copies have changed, and tell its subscribers."""
-        record = agreement.agreed(watch.copies, watch.groups)
+        record = agreement.agreed(watch.copies, watch.groups)  # None if the copies do not agree
         if record is not None and record != watch.record:
             times = self._times(watch, agreement.not_ahead(watch.copies, record))
             self._show(watch, record, agreement.majority_time(times, watch.groups))
