@@ -378,7 +378,7 @@ class AntiEntropyScheduler(Mechanism):
             for (peer, partition), soon in self._later.items()
             if partition not in changed
         }
-        before = self._scheduled
+        scheduled_before = self._scheduled
         self._scheduled = {}
         for partition in changed:
             if partition in state.trees.unreadable:
@@ -390,7 +390,7 @@ class AntiEntropyScheduler(Mechanism):
         self.schedule_doubted()
         # The changed partitions come first. A move waits for these comparisons, and in its last
         # phase each request needs quorums of both the old and the new owners.
-        for peer, scheduled in before.items():
+        for peer, scheduled in scheduled_before.items():
             self._scheduled.setdefault(peer, {}).update(scheduled)
         self._new_rounds = True
 
@@ -472,8 +472,8 @@ class AntiEntropyScheduler(Mechanism):
                 tree: Sums | None = state.trees.tree(partition)
                 damage = state.trees.unreadable.refresh(partition)
                 if damage is not None:
-                    # Treat the readable rows as all there is. Meanwhile the partition answers no
-                    # healthy peer, and its quarantine keeps reads away.
+                    # Some rows cannot be read. Treat the readable rows as all there is. Meanwhile
+                    # the partition answers no healthy peer, and its quarantine keeps reads away.
                     tree = UnreadableTree(state.trees.seed)
                 if tree is None:
                     # ``trees.fresh`` schedules the partition again once its tree is built.
@@ -598,6 +598,7 @@ class AntiEntropyScheduler(Mechanism):
             return effects
         failed = session.failed
         # ``skipped`` counts the keys that could not be repaired.
+        # ``left_out`` has the ranges that the peer may have lost, and is empty if it is undamaged.
         if not failed and not session.skipped:
             others = state.ring.other_owners(partition)
             # A damaged partition's quarantine ends only after an exchange with every other owner

@@ -127,7 +127,8 @@ class TreeBuilder(BackgroundTask):
         slot_ms = PASS_MS // partitions
         wall_ms = state.clock.wall_ms()
         self._check_at = now + min(POLL_SECONDS, slot_ms / 1000 / 2)
-        # A clock that jumps neither stops the scrub, nor causes more than one further pass.
+        # Slots are numbered from 1970 on, and ``slot`` is the first that is not done. A clock that
+        # jumps neither stops the scrub, nor causes more than one further pass.
         slot = max(self._scrubbed_ms, wall_ms - PASS_MS) // slot_ms + 1
         self._scrubbed_ms = min(slot * slot_ms, wall_ms)
         # Adding the member's id gives each owner another slot for a partition, so that the owners

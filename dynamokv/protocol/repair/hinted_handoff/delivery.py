@@ -355,6 +355,7 @@ class HintDelivery(Mechanism):
         if target in self.calls.open or now < progress.wait_until or not receivers:
             return []
         rests = self._rate.is_resting(now, HINT_READS)
+        # ``turn`` says whether the rate limit of background work lets this delivery go on now.
         if rests or not self._rate.turn(now, ("hints", target)):
             self.due = min(self.due, now + self._rate.pause(now))
             return []
@@ -493,6 +494,7 @@ class HintDelivery(Mechanism):
     def _count_hints(self) -> list[Effect]:
         state = self.state
         partitions = range(len(state.ring.owners))
+        # One step of the count. It returns the *strays*, which ``_reassign`` describes.
         strays = state.hints.count([_awaited_owners(state, it) for it in partitions])
         return self._reassign(strays) if strays else []
 

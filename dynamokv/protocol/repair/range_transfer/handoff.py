@@ -161,6 +161,7 @@ class OwnershipHandoff(BackgroundTask):
                 continue
             left -= read.cost + 1  # ``cost`` is the time of the read, as a number of rows
             room -= sum(len(record) for _, record in read.rows)
+            # Records that cannot be decoded are not sent. A page without any other is done at once.
             if not (sound := {key: it for key, it in read.rows if _is_sound(it)}):
                 self._advance(partition, read.following)
             elif receivers := self._receivers(partition):

@@ -10,8 +10,9 @@ A copy that would reach the reserve goes through two stages:
       reports that, and the leader aborts the move, which frees its rows.
 
 Rules:
-    - A copy in its joint phase is never held back. It lacks only the latest writes, and requests
-      wait for it.
+    - A copy in its *joint* phase is never held back. That is the last phase of a move, in which
+      requests need both the old and the new owners. The copy lacks only the latest writes then, and
+      requests wait for it.
     - A partition that returns to this member is not held back either. In a region of two members,
       one may *step aside*: it leaves its partitions to the other, keeps their rows, and takes them
       back later. The member has to remember which partitions it has owned, because the topology
@@ -148,6 +149,7 @@ class RoomGuard(Mechanism):
         moving = self._incoming.moving
         if self._has_seen_topology:
             return [it for it in moving if it in self._owned]
+        # Whether this member's region has exactly two members that can own data.
         is_pair = len(residents_of(home_of(record, state.node_id))) == 2
         return [it for it in moving if is_pair and state.ring.holds(it)]
 

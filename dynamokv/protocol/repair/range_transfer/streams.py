@@ -279,7 +279,7 @@ class StreamReceiver(Mechanism):
             if not self._window.is_open or now < self._fetch_at:
                 break
             partition = stream.partition
-            importer = self._importer(stream)
+            importer = self._importer(stream)  # a list of one member, or empty
             owners_up = [it for it in state.ring.owners[partition] if it in state.peers.up]
             owners = nearest(state.ring, state.round_trips, owners_up)
             if not owners:

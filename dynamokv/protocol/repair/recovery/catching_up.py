@@ -48,6 +48,8 @@ class CatchingUp(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
+        # ``doubt.partitions`` maps each partition in doubt to the owners whose copies were fetched.
+        # ``has_news`` says that a doubt has begun, or may be able to end, since the last review.
         doubt = self._state.health.doubt
         if not doubt.partitions or self._state.ring.topology is None:
             return inf

@@ -70,24 +70,25 @@ class ChangeNotes:
 
     def _root_below(self, time: int, partition: int, busy: set[bytes]) -> bytes | None:
         tree = self._state.trees.tree(partition)
-        visible = self._state.reader.visible_head
+        durable_head = self._state.reader.visible_head
         # The notes are lost if the tree was dropped or replaced, as after a damaged row.
         if tree is None or (noted := tree.notes()) is None:
             return None
         # Give up if a record would have to be fetched from the disk.
         if not self._state.reader.working_set.has([*noted, *sorted(busy)], heads=True):
             return None  # rare, because these records have just been written
-        # ``noted`` has each changed key with the head that its record had when the notes began.
+        # ``noted`` has each changed key with the *head* (the record without its values) that it had
+        # when the notes began.
         for key, earlier in noted.items():
             # The root has the earlier record of a key that is not busy. So it proves nothing if
             # that key has since gained a version below C, or if the expiry of an expired version
             # has been extended.
-            if key not in busy and gains_below(earlier, visible(key), time):
+            if key not in busy and gains_below(earlier, durable_head(key), time):
                 return None
         # For each busy key: the digest to take out of the first root, and the one to put in.
         changes = []
         for key in sorted(busy):
-            held = visible(key)
+            held = durable_head(key)
             counted = records.digest(noted.get(key, held))
             changes.append((key, counted, records.digest(part_below(held, time))))
         return root_after(self._begun[partition][0], tree.seed, changes)

@@ -109,7 +109,8 @@ class TombstoneSweeper(BackgroundTask):
         return self.state.horizons.collected.get(partition, 0)
 
     def _sweep(self, partition: int, count: int, effects: list[Effect]) -> int:
-        """Read up to ``count`` rows, and delete the dead ones. Returns the cost, in rows."""
+        """Read up to ``count`` rows, and add the deletion of the dead ones to ``effects``. Returns
+        the cost, in rows."""
         index = self.state.trees.expiry_index(partition)
         horizon = self._horizon(partition)
         # The index is built with the Merkle tree. The partition is swept once its tree has been
