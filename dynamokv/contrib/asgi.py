@@ -80,20 +80,20 @@ class Monitor:
         if store is None:
             store = getattr(getattr(scope.get("app"), "state", None), "kv", None)
         if not self._details and path not in web.PROBES:
-            found = web.withheld()
+            response = web.withheld()
         elif store is None and web.SHOWN.get(path):
-            found = web.failure(path, UsageError(NO_STORE))
+            response = web.failure(path, UsageError(NO_STORE))
         elif not self._details:
-            found = web.verdict(await self._answer(store, path, scope))
+            response = web.verdict(await self._answer(store, path, scope))
         elif path or not scope["path"].rpartition("/")[2]:
-            found = await self._answer(store, path or "/", scope)
+            response = await self._answer(store, path or "/", scope)
         else:
             # The request is for the mount point without its final slash. At that URL, the status
             # page needs different relative links.
-            found = web.page_without_slash(scope["path"].encode())
-        headers = [(name.lower().encode(), value.encode()) for name, value in found.headers]
-        await send({"type": "http.response.start", "status": found.status, "headers": headers})
-        await send({"type": "http.response.body", "body": found.body})
+            response = web.page_without_slash(scope["path"].encode())
+        headers = [(name.lower().encode(), value.encode()) for name, value in response.headers]
+        await send({"type": "http.response.start", "status": response.status, "headers": headers})
+        await send({"type": "http.response.body", "body": response.body})
 
     async def _answer(self, store: Any, path: str, scope: Message) -> web.Response:
         # ``SHOWN`` maps each path to the names of what it asks the store for, such as ``status``.
@@ -101,20 +101,20 @@ class Monitor:
             return web.absent(path)
         if path == "/livez":
             return web.liveness(store)
-        found: dict[str, Any] = {}
+        reports: dict[str, Any] = {}
         try:
             for name in web.SHOWN[path]:
                 if name == "metrics" and is_client(store):
-                    found[name] = await self._ring_metrics(store, found["status"])
+                    reports[name] = await self._ring_metrics(store, reports["status"])
                 else:
-                    found[name] = await _ask(store, name)
-            if "metrics" in found:
-                backlogs = self._backlogs.figures(store, found["status"])
-                found["metrics"] = found["metrics"] | backlogs
+                    reports[name] = await _ask(store, name)
+            if "metrics" in reports:
+                backlogs = self._backlogs.figures(store, reports["status"])
+                reports["metrics"] = reports["metrics"] | backlogs
         except DynamoKVError as error:
             return web.failure(path, error)
         query = scope.get("query_string", b"").decode("latin-1")
-        return web.answer(path, found, query, self._level)
+        return web.answer(path, reports, query, self._level)
 
     async def _ring_metrics(self, client: Any, status: Status) -> dict[str, Any]:
         if isinstance(client, BlockingStore):
@@ -131,8 +131,8 @@ async def _ask(store: Any, name: str) -> Any:
 
         if isinstance(store, AsyncNode):
             await refresh(store)  # otherwise a shared member would show the last status it fetched
-    found = web.question(store, name)()
-    return await found if inspect.isawaitable(found) else found
+    result = web.question(store, name)()
+    return await result if inspect.isawaitable(result) else result
 
 
 def lifespan(

@@ -65,6 +65,7 @@ Payload = str | bytes
 type StoreGetter = Callable[[], BlockingStore]
 
 
+# The methods that get a span while tracing is on.
 @traced(others="publish", store=None)
 class Publisher:
     """Publishes for the tasks of any event loop, in the order of their calls."""
@@ -72,6 +73,7 @@ class Publisher:
     def __init__(self, store: StoreGetter, channel: str) -> None:
         self._store = store
         self._channel = channel
+        # The payloads that wait, each with the future of its caller, and their total length.
         self._unsent: deque[tuple[Payload, Future[None]]] = deque()
         self._length = 0
         self._changed = threading.Condition()
@@ -199,12 +201,12 @@ class Receiver:
             try:
                 self._listen(first_attempt)
             except Exception as error:  # logged, and the next attempt may succeed
-                last = self._error
+                previous_error = self._error
                 self._error = error
-                is_final = isinstance(error, HandleError)
+                is_final = isinstance(error, HandleError)  # this handle cannot be used any more
                 # Every process closes its store when it ends, so that is not logged as an error.
                 is_shutdown = isinstance(error, ClosedError) and self._has_subscribed
-                if type(error) is not type(last) and not is_shutdown:
+                if type(error) is not type(previous_error) and not is_shutdown:
                     log.error("cannot receive messages on %r: %s", self._channel, error)
                 if is_final:
                     with self._lock:
@@ -212,7 +214,7 @@ class Receiver:
                 settle(first_attempt, None)
                 if is_final:
                     return
-                if last is None:  # the first failure since a success
+                if previous_error is None:  # the first failure since a success
                     backoff.reset()
                 else:
                     backoff.take()
@@ -248,7 +250,9 @@ class Receiver:
         self._deliver(MISSED)
 
     def _deliver_all(self, payloads: Any) -> None:
-        if not isinstance(payloads, list) or not all(isinstance(it, Payload) for it in payloads):
+        if not isinstance(payloads, list) or not all(
+            isinstance(item, Payload) for item in payloads
+        ):
             log.error("ignoring a message of another program on %r", self._channel)
             return
         for payload in payloads:

@@ -1,5 +1,8 @@
 """A cache for cachelib, and so for Flask-Session and Flask-Caching.
 
+Each entry is an *atomic* key, whose writes are decided by consensus. The cache reaches its keys
+through a ``LargeBucket``: an atomic bucket that also takes values too large for one key.
+
 Rules:
     - Keys are atomic, so that ``add`` and ``inc`` are exact, and a deleted session stays deleted.
     - Each key prefix has a bucket of its own, so that ``clear`` spares all other caches.
@@ -52,6 +55,8 @@ _BUCKET_NAME_BYTES_MAX: Final = 64
 CACHES: Final = Adapters("key_prefix (CACHE_KEY_PREFIX in Flask-Caching)")
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(
     reads="get get_many has",
     others="set add set_many delete delete_many unlink clear inc dec",
@@ -180,9 +185,9 @@ class DynamoKVCache(BaseCache):
     def get_many(self, *keys: str) -> list[Any]:
         """Return the values of many keys in their order, with None for a missing key."""
         names = [_key(key) for key in keys]
-        found = self._bucket.look_up_all(names)
-        found.raise_for_errors()
-        return [self._load(found.get(name)) for name in names]
+        stored = self._bucket.look_up_all(names)
+        stored.raise_for_errors()
+        return [self._load(stored.get(name)) for name in names]
 
     def has(self, key: str) -> bool:
         """Return whether a key exists."""
@@ -237,11 +242,11 @@ class DynamoKVCache(BaseCache):
         items = {name: self._dump(value) for name, (_, value) in entries.items()}
         # ``set_all`` skips values that cannot be cached. For a session that must be an error, so
         # sessions are written separately.
-        kept = {name: items.pop(name) for name in set(map(_key, sessions))}
+        session_items = {name: items.pop(name) for name in set(map(_key, sessions))}
         result = set_all(items, lambda name: self._bucket_for(*entries[name]), seconds or None)
-        self._bucket.batch_put(kept, ttl=seconds or None, partial=True).raise_for_errors()
+        self._bucket.batch_put(session_items, ttl=seconds or None, partial=True).raise_for_errors()
         result.raise_for_errors()
-        return [key for key in mapping if _key(key) in result or _key(key) in kept]
+        return [key for key in mapping if _key(key) in result or _key(key) in session_items]
 
     def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""

@@ -1,6 +1,8 @@
 """A result backend for Celery, which finds it by the URL scheme ``dynamokv://``.
 
 A *chord* is a group of tasks, its *parts*, and one more task, its *body*, which gets their results.
+An *atomic* key is one whose writes are decided by consensus. A ``ResultWait`` is the deadline of
+one caller that waits for results; within ``applied()``, it is the ``current_wait`` of all reads.
 
 Rules:
     - Results, groups and chords are atomic keys. So the last part of a chord to finish sees the
@@ -91,6 +93,8 @@ def _storing() -> Iterator[None]:
         _is_storing.set(outer)
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(
     reads="get mget get_task_meta wait_for restore_group",
     others="set delete expire store_result forget save_group delete_group apply_chord "
@@ -245,9 +249,9 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         return values
 
     def _get_all(self, keys: list[str]) -> list[Any]:
-        found = self._bucket.batch_get(keys, partial=True)
-        found.raise_for_errors()
-        return [found[key] for key in keys]
+        stored = self._bucket.batch_get(keys, partial=True)
+        stored.raise_for_errors()
+        return [stored[key] for key in keys]
 
     def set(self, key: str, value: str | bytes) -> None:
         """Store a value for ``result_expires``."""
@@ -368,7 +372,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         wait = ResultWait(timeout)
         rounds = 0
         pending: dict[str, Any] = dict.fromkeys(task_ids)  # each with its last stored state
-        for task_id in [it for it in pending if it in self._cache]:
+        for task_id in [known_id for known_id in pending if known_id in self._cache]:
             if (meta := self._cache[task_id])["status"] in READY_STATES:
                 del pending[task_id]
                 yield task_id, meta
@@ -416,17 +420,21 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
                 yield member.id, member._cache
             else:
                 singles.add(member.id)
-        metas = self.get_many(singles.union(*(it.watched for it in nested)), timeout, **options)
+        metas = self.get_many(
+            singles.union(*(inner.watched for inner in nested)), timeout, **options
+        )
         while True:
-            yield from ((it.group.id, it.group.results) for it in nested if it.is_decided)
-            nested = [it for it in nested if not it.is_decided]
+            yield from (
+                (inner.group.id, inner.group.results) for inner in nested if inner.is_decided
+            )
+            nested = [inner for inner in nested if not inner.is_decided]
             if not nested and not singles:
                 return
             task_id, meta = next(metas)
             for task in unready.pop(task_id, ()):
                 task._maybe_set_cache(meta)
-            for it in nested:
-                it.note(task_id, meta["status"])
+            for inner in nested:
+                inner.note(task_id, meta["status"])
             if task_id in singles:
                 singles.remove(task_id)
                 yield task_id, meta

@@ -54,7 +54,7 @@ class ResultWait:
 
     def __init__(self, timeout: float | None) -> None:
         self._deadline = math.inf if timeout is None else monotonic() + saturated(timeout)
-        self._has_begun = False
+        self._has_begun = False  # whether a ``read`` has succeeded
 
     @contextmanager
     def applied(self) -> Iterator[None]:

@@ -74,6 +74,7 @@ CHANGES_MAX: Final = 1000
 """When a change to a channel's groups is stored, at most this many earlier changes are kept."""
 
 
+# The methods that get a span while tracing is on.
 @traced(others="send group_send group_add group_discard flush", store=None)
 class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no annotations
     """A ``BACKEND`` for ``CHANNEL_LAYERS``. It delivers each message at most once, and stores none.
@@ -163,16 +164,18 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         cancelled loses no message."""
         self.require_valid_channel_name(channel)
         local = self._local.get()
-        own = local.open(channel)
+        local_channel = local.open(channel)
         local.listener.start()
         # At the first ``receive`` on a named channel, the channel joins the groups that the ring
         # has stored for it.
-        if is_named(channel) and not own.is_received:
+        if is_named(channel) and not local_channel.is_received:
             await local.listener.started()
-            own = local.open(channel)
-            own.is_received = True  # first, so that a call that is cancelled is not repeated
+            local_channel = local.open(channel)
+            local_channel.is_received = (
+                True  # first, so that a call that is cancelled is not repeated
+            )
             await self._in_turn(local, channel, partial(local.add_to_stored_groups, channel))
-        while (body := await own.get()) is MISSED and self._missed_type is None:
+        while (body := await local_channel.get()) is MISSED and self._missed_type is None:
             pass
         message: Any = {"type": self._missed_type} if body is MISSED else decode_value(body, CBOR)
         return message  # type: ignore[no-any-return]
@@ -182,11 +185,11 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         ``DynamoKVError`` if this process has not been able to reach the ring yet."""
         channel = f"{prefix}dynamokv!{secrets.token_hex(16)}"
         self.require_valid_channel_name(channel)
-        own = (await self._listening()).open(channel)
+        local_channel = (await self._listening()).open(channel)
         task = asyncio.current_task()
         # Channels never says that a consumer has ended. So remember the task that has made the
         # channel: when that task ends, the consumer has probably ended.
-        own.maker = None if task is None else weakref.ref(task)
+        local_channel.maker = None if task is None else weakref.ref(task)
         return channel
 
     async def group_add(self, group: str, channel: str) -> None:
@@ -223,14 +226,17 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
 
     async def _change(self, verb: bytes, group: str, channel: str) -> None:
         local = self._local.get()
-        if not is_named(channel) and (own := local.channels.get(channel)):
-            own.changed[group] = time.time_ns()
+        if not is_named(channel) and (local_channel := local.channels.get(channel)):
+            local_channel.changed[group] = time.time_ns()
             await self._in_turn(local, channel, partial(local.change, verb, group, channel))
         else:
             await asyncio.to_thread(self._store_change, verb, group, channel)
             await self._publish(verb, group, channel.encode())
 
     def _store_change(self, verb: bytes, group: str, channel: str) -> None:
+        """Store a change of groups in the ring. A named channel has a set of its groups there. Any
+        other has ``Changes``, which map a text such as ``"group_add chat"`` to its time."""
+
         def stamped(changes: Changes) -> Changes:
             # Date this change after all stored ones, even if their writer's clock is ahead.
             at = max(time.time_ns(), max(changes.values(), default=0) + 1)
@@ -244,9 +250,9 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
             self._changes().update(self._key(channel), stamped, default={})
 
     def _read_changes(self, channels: list[str]) -> dict[str, Changes]:
-        found = self._changes().batch_get(map(self._key, channels), {}, partial=True)
-        found.raise_for_errors()
-        return {channel: found[self._key(channel)] for channel in channels}
+        stored = self._changes().batch_get(map(self._key, channels), {}, partial=True)
+        stored.raise_for_errors()
+        return {channel: stored[self._key(channel)] for channel in channels}
 
     async def _listening(self) -> LocalChannels:
         """The channels of this process, once its listener has tried to subscribe. Raises the

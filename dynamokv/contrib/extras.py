@@ -33,11 +33,11 @@ def extra(name: str) -> Iterator[None]:
     library, oldest = OLDEST[name]
     cure = f"pip install 'dynamokv[{name}]'"
     try:
-        found = metadata.version(library) or oldest
+        installed = metadata.version(library) or oldest
     except metadata.PackageNotFoundError:
-        found = oldest  # a frozen application has its libraries without their metadata
-    if _numbers(found) < _numbers(oldest):
-        raise ImportError(f"dynamokv needs {library} {oldest} or newer, not {found}: {cure}")
+        installed = oldest  # a frozen application has its libraries without their metadata
+    if _numbers(installed) < _numbers(oldest):
+        raise ImportError(f"dynamokv needs {library} {oldest} or newer, not {installed}: {cure}")
     try:
         yield
     except ImportError as error:

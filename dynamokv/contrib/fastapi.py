@@ -92,8 +92,8 @@ def _def_handler(connection: HTTPConnection) -> str:
     is_plain = inspect.isroutine(handler) and not (
         inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
     )
-    takes_it = any(one.call is get_kv and one.name for one in dependant.dependencies)
-    return handler.__name__ if is_plain and takes_it else ""
+    takes_async_store = any(one.call is get_kv and one.name for one in dependant.dependencies)
+    return handler.__name__ if is_plain and takes_async_store else ""
 
 
 def _store(connection: HTTPConnection) -> AsyncStore | BlockingStore:

@@ -1,7 +1,8 @@
 """The backlogs of change feeds, for ``status``, the live page and Prometheus.
 
 A feed's *backlog* consists of the changes that its followers have not acknowledged yet. A *reading*
-is one measurement of all backlogs.
+is one measurement of all backlogs. It is a ``Call``: a generator that yields requests to the ring
+and is sent their replies, so that a blocking and an asyncio handle can both run it.
 
 Rules:
     - The topology (the ring's description of itself) has a version number, called a *fence*, for
@@ -51,8 +52,8 @@ def known_feeds(scope: Scope, timeout: float) -> Call[list[FeedInfo]]:
         return []
     from dynamokv.api.feeds.backlogs import feeds_of  # few programs need it
 
-    calls = [feeds_of(scope.atomic(it, None, None), timeout) for it in buckets]
-    return [it for found in (yield from together(calls)) for it in found]
+    calls = [feeds_of(scope.atomic(bucket, None, None), timeout) for bucket in buckets]
+    return [feed for of_bucket in (yield from together(calls)) for feed in of_bucket]
 
 
 class FeedBacklogs:
@@ -79,8 +80,8 @@ class FeedBacklogs:
         if may_have_feeds and now >= self._began + READING_SECONDS:
             self._began = now
             ring.start_in_background(self._read(ring.scope, now, is_outdated=is_outdated))
-        found = [it._asdict() | {"behind": is_behind(it)} for it in feeds]
-        return {"feeds": found, "feeds_measured_ago": now - measured} if found else {}
+        by_feed = [feed._asdict() | {"behind": is_behind(feed)} for feed in feeds]
+        return {"feeds": by_feed, "feeds_measured_ago": now - measured} if by_feed else {}
 
     def _read(self, scope: Scope, began: float, *, is_outdated: bool) -> Call[None]:
         with suppress(DynamoKVError):  # the last reading stays, and its age grows

@@ -6,7 +6,9 @@
     app.session_interface = Sessions(kv, bucket="shop-sessions")
 
 This module handles cookies, headers and value types, exactly as Flask's own sessions do.
-``flask_store.py`` decides what happens when requests of one browser overlap.
+``flask_store.py`` decides what happens when requests of one browser overlap. From there come the
+``Record``, which is what the ring held under the id when the request began, and the ``Edit``, which
+has the encoded entries before and after the request.
 
 - The cookie has a random id only, and an id that the browser made up is never adopted.
 - The bucket has no default. Two applications with one bucket would accept each other's logins.
@@ -214,8 +216,8 @@ class Sessions(SessionInterface):
         """Returns the id for the cookie, ``""`` to delete the cookie, or None to leave it alone."""
         encoded = {str(name): self._encode(value) for name, value in session.items()}
         edit = self._edit(session, encoded)
-        due = self.should_set_cookie(app, session) if session else session.modified
-        if not due and edit.after == edit.before:
+        is_cookie_due = self.should_set_cookie(app, session) if session else session.modified
+        if not is_cookie_due and edit.after == edit.before:
             return None
         if session._just_ended and edit.remembered:
             return None  # this request was sent before a logout deleted the "remember me" cookie

@@ -84,7 +84,9 @@ def _application_of(cache: object) -> Flask | None:
 def _other_application(cache: DynamoKVCache, app: Flask) -> str | None:
     """The name of another application that has a cache with this one's ring and prefix."""
     others = map(_application_of, cachelib.CACHES.sharers(cache))
-    return next((it.name for it in others if it is not None and it.name != app.name), None)
+    return next(
+        (other.name for other in others if other is not None and other.name != app.name), None
+    )
 
 
 def _had_own_database(config: dict[str, Any]) -> bool:

@@ -197,6 +197,8 @@ class Record:
         return self.ending is not None and abs(self.age_seconds) < HANDOVER_SECONDS
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(reads="read", others="create save", store="_records")
 class SessionStore:
     """The sessions in one bucket, each of which expires ``ttl`` seconds after its last save."""
@@ -213,28 +215,30 @@ class SessionStore:
             return Record(id, ending=Ending.EMPTIED)
         # Read the ordinary key first. The tombstone is written before that key is deleted, so a
         # reader that finds the key gone also finds the tombstone.
-        values = None if id.startswith(ID_PREFIX) else self._format_1.get(id)
-        found = self._records.read(id, {"format": FORMAT})
-        stored = found.value
+        ordinary_value = None if id.startswith(ID_PREFIX) else self._format_1.get(id)
+        atomic_entry = self._records.read(id, {"format": FORMAT})
+        stored = atomic_entry.value
         if not isinstance(stored, dict) or stored.get("format") != FORMAT:
             raise errors.SerializationError(
                 "the stored value is not a Flask session that this release can read: upgrade "
                 "dynamokv, or give Sessions a bucket that nothing else writes to"
             )
-        version = found.version
-        left = found.ttl or 0.0
+        version = atomic_entry.version
+        seconds_left = atomic_entry.ttl or 0.0
         if "ended" in stored:
-            age = self._tombstone_ttl(id) - left
+            age = self._tombstone_ttl(id) - seconds_left
             return Record(
                 id, version, age, ending=Ending(stored["ended"]), successor=stored["successor"]
             )
-        if found.exists and "format_1" not in stored:
-            return Record(id, version, self._ttl - left, stored["entries"])
-        if isinstance(values, dict):
-            now = {str(name): [value] for name, value in values.items()}
-            since_saved = Edit(stored.get("format_1", {}), now)
+        if atomic_entry.exists and "format_1" not in stored:
+            return Record(id, version, self._ttl - seconds_left, stored["entries"])
+        if isinstance(ordinary_value, dict):
+            ordinary_entries = {str(name): [value] for name, value in ordinary_value.items()}
+            # An id of format 1. The atomic key, if any, has the entries of the last save, and a
+            # copy of the ordinary key as it was then. Apply what has changed in that key since.
+            since_saved = Edit(stored.get("format_1", {}), ordinary_entries)
             entries = since_saved.applied_to(stored.get("entries", {}))
-            return Record(id, version, entries=entries, format_1=now)
+            return Record(id, version, entries=entries, format_1=ordinary_entries)
         return Record(id, ending=Ending.EMPTIED if id.startswith(ID_PREFIX) else Ending.CLEARED)
 
     def create(self, entries: Entries) -> str:

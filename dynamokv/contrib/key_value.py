@@ -60,6 +60,8 @@ _OPENED: Final = Adapters("bucket")
 stores also uses."""
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(
     reads="get get_many ttl ttl_many",
     others="put put_many delete delete_many keys destroy destroy_collection",
@@ -97,6 +99,7 @@ class DynamoKVStore(
         default_collection: str | None = None,
         **settings: Any,
     ) -> None:
+        # The handle that this store has opened from ``url``, and so has to close.
         self._own: dynamokv.Client | dynamokv.Node | None = None
         if url is not None and client is None:
             self._connect = partial(dynamokv.from_url, url, **settings)
@@ -139,9 +142,9 @@ class DynamoKVStore(
         self, *, collection: str, keys: Sequence[str]
     ) -> list[ManagedEntry | None]:
         names = [_name(collection, key) for key in keys]
-        found = await self._bucket.batch_get(names, partial=True)
-        found.raise_for_errors()
-        return [self._load(found[name]) for name in names]
+        documents = await self._bucket.batch_get(names, partial=True)
+        documents.raise_for_errors()
+        return [self._load(documents[name]) for name in names]
 
     async def _put_managed_entry(
         self, *, collection: str, key: str, managed_entry: ManagedEntry

@@ -81,6 +81,8 @@ class _Storage:
         return dynamokv.DynamoKVError
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(
     reads="get get_expiry get_moving_window get_sliding_window check",
     others="incr acquire_entry acquire_sliding_window_entry clear clear_sliding_window reset",
@@ -338,12 +340,12 @@ class _Periods(NamedTuple):
     def at(cls, now: int, length: int, stored: list[int] | None) -> _Periods:
         """The periods at the time ``now``. The first period begins with the first hit, as in the
         library's Redis storage."""
-        found = cls(*stored) if stored else cls(now, 0, 0)
-        if now >= found.start + 2 * length:
+        periods = cls(*stored) if stored else cls(now, 0, 0)
+        if now >= periods.start + 2 * length:
             return cls(now, 0, 0)
-        if now >= found.start + length:
-            return cls(found.start + length, found.current, 0)
-        return found
+        if now >= periods.start + length:
+            return cls(periods.start + length, periods.current, 0)
+        return periods
 
     def left(self, now: int, length: int) -> int:
         """Milliseconds until the period ends; at most its length, even if this clock is behind."""

@@ -211,7 +211,9 @@ class LocalChannels:
         with self._lock:
             if marker in self._changes:
                 name, _ = self._changes[marker]
-                markers = [it for it, (channel, _) in self._changes.items() if channel == name]
+                markers = [
+                    pending for pending, (channel, _) in self._changes.items() if channel == name
+                ]
                 for earlier in markers[: markers.index(marker) + 1]:
                     _, change = self._changes.pop(earlier)
                     change()
@@ -245,7 +247,11 @@ class LocalChannels:
         for _, change in changes.values():
             change()
         channels = list(self.channels.values())
-        self._unread |= {it.name: None for it in channels if it.is_received and is_named(it.name)}
+        self._unread |= {
+            channel.name: None
+            for channel in channels
+            if channel.is_received and is_named(channel.name)
+        }
         self._may_lack_changes = True
         return channels, MISSED
 
@@ -280,6 +286,8 @@ class LocalChannels:
             self._next_read = monotonic() + IDLE_SECONDS
 
     def _repeat_changes(self) -> None:
+        """Apply the stored changes of the channels that are not named, the oldest first. Skip a
+        change unless it is later than this process's own last change of that group."""
         channels = self.channels.copy()
         stored = self._stored_changes([it for it in channels if not is_named(it)])
         for name, changes in stored.items():
@@ -313,7 +321,7 @@ class LocalChannels:
         if total <= WAITING_BYTES_MAX * KEPT_SHARE:
             self._bytes_at_most = total
             return
-        channels.sort(key=lambda it: it.mailbox.size, reverse=True)
+        channels.sort(key=lambda channel: channel.mailbox.size, reverse=True)
         allowed = channels[0].mailbox.size
         losers = set()
         while allowed and total > WAITING_BYTES_MAX * KEPT_SHARE:

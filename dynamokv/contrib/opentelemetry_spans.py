@@ -199,7 +199,7 @@ class TracedMethod:
         as the current span."""
         if (name := CALLBACKS.get(self._operation)) is None:
             return method
-        at = list(inspect.signature(method).parameters).index(name)
+        position = list(inspect.signature(method).parameters).index(name)
         may_await = self._name == "transact" and inspect.iscoroutinefunction(method)
 
         # ``call_async`` is the lookup of a cached coroutine function, so it always awaits its
@@ -214,13 +214,15 @@ class TracedMethod:
         def wrapper(*args: Any, **kwargs: Any) -> Any:
             if callable(kwargs.get(name)):
                 kwargs[name] = traced(kwargs[name])
-            elif len(args) > at and callable(args[at]):
-                args = (*args[:at], traced(args[at]), *args[at + 1 :])
+            elif len(args) > position and callable(args[position]):
+                args = (*args[:position], traced(args[position]), *args[position + 1 :])
             return method(*args, **kwargs)
 
         return wrapper
 
     def _list(self, instance: Any, items: Any) -> Generator[Any]:
+        """Yield the items of a listing under one span. Only the fetching of an item is part of the
+        call, so what the application does between two items gets spans of its own."""
         call = self._begin(instance)
         try:
             with closing(items):
@@ -247,6 +249,7 @@ class TracedMethod:
             self._end(call, instance)
 
     def _run(self, instance: Any, steps: Any) -> Generator[Any, Any, Any]:
+        """Run a generator of requests under one span, and return its result."""
         call = self._begin(instance)
         try:
             with call:

@@ -175,9 +175,9 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
     members = GaugeMetricFamily(
         f"{PREFIX}members", "Members of the ring, as this member sees them.", labels=["state"]
     )
-    found = [member["state"] for member in status["members"].values()]
+    member_states = [member["state"] for member in status["members"].values()]
     for state in STATES:
-        members.add_metric([state], found.count(state))
+        members.add_metric([state], member_states.count(state))
     yield members
     yield GaugeMetricFamily(
         f"{PREFIX}partitions_moving",
@@ -256,11 +256,11 @@ def _regions(regions: Mapping[str, Mapping[str, Any]]) -> Iterator[Metric]:
 
 
 def _feeds(feeds: list[dict[str, Any]], measured_ago: float) -> Iterator[Metric]:
-    feeds = [it | {"lost": it["state"] == "lost"} for it in feeds]
+    feeds = [feed | {"lost": feed["state"] == "lost"} for feed in feeds]
     for key, (name, text) in FEED_GAUGES.items():
         gauge = GaugeMetricFamily(PREFIX + name, text, labels=["bucket", "feed"])
-        for it in feeds:
-            gauge.add_metric([str(it["bucket"]), it["name"]], float(it[key]))
+        for feed in feeds:
+            gauge.add_metric([str(feed["bucket"]), feed["name"]], float(feed[key]))
         yield gauge
     text = "Time since the backlogs of feeds were measured."
     yield GaugeMetricFamily(f"{PREFIX}feeds_measured_ago_seconds", text, measured_ago)

@@ -108,13 +108,13 @@ class RingMetrics:
         known = {answered, *status["members"]}
         self._last = {node_id: last for node_id, last in self._last.items() if node_id in known}
         running = {answered, *_running(status)}
-        found = [last for node_id, last in self._last.items() if node_id in running]
+        answers = [last for node_id, last in self._last.items() if node_id in running]
 
         def figures(name: str) -> list[float]:
-            return [one[name] for one in found if one.get(name) is not None]
+            return [answer[name] for answer in answers if answer.get(name) is not None]
 
         return {
-            **self._last.get(status["node_id"], found[0]),
+            **self._last.get(status["node_id"], answers[0]),
             **{name: sum(figures(name)) for name in SUMMED},
             **{name: max(figures(name), default=None) for name in GREATEST},
             "cache_hit_rate": min(figures("cache_hit_rate"), default=None),
@@ -123,12 +123,14 @@ class RingMetrics:
             "latencies": dict(self._latencies),
             "caller_latencies": self._last[answered].get("caller_latencies", {}),
             "counters": dict(self._events),
-            "members": {one["node_id"]: {it: one.get(it) for it in BY_MEMBER} for one in found},
+            "members": {
+                answer["node_id"]: {it: answer.get(it) for it in BY_MEMBER} for answer in answers
+            },
         }
 
 
 def _running(status: Status) -> set[str]:
-    return {node_id for node_id, one in status["members"].items() if one["state"] != "down"}
+    return {node_id for node_id, member in status["members"].items() if member["state"] != "down"}
 
 
 def _requests(status: Status) -> int:

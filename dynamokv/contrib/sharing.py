@@ -64,8 +64,8 @@ class Adapters:
     def _matching(self, adapter: object) -> list[Any]:
         # ``keyrefs`` copies the references in one step, so it is safe if other threads add adapters
         # meanwhile.
-        alive = [it for reference in self._known.keyrefs() if (it := reference()) is not None]
-        known = {id(it): found for it in alive if (found := self._known.get(it))}
+        alive = [live for reference in self._known.keyrefs() if (live := reference()) is not None]
+        known = {id(live): entry for live in alive if (entry := self._known.get(live))}
         if id(adapter) not in known:
             return []
         store, prefix = known.pop(id(adapter))

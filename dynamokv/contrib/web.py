@@ -122,7 +122,7 @@ def _probe(status: Status, query: str, level: int | None) -> Response:
 def answer(
     path: str, found: Mapping[str, Any], query: str = "", level: int | None = None
 ) -> Response:
-    """The answer for a path of ``SHOWN``, built from the results of the path's methods.
+    """The answer for a path of ``SHOWN``. ``found`` has the path's reports, by their names.
     ``/readyz`` judges by the level in the URL's ``query``, or else by ``level``."""
     if path == "/readyz":
         return _probe(found["status"], query, level)

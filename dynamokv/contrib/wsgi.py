@@ -56,14 +56,16 @@ class Monitor:
         mount = environ.get("SCRIPT_NAME", "")
         query = environ.get("QUERY_STRING", "")
         if not self._details:
-            found = web.verdict(self._answer(path, query)) if path in web.PROBES else web.withheld()
+            response = (
+                web.verdict(self._answer(path, query)) if path in web.PROBES else web.withheld()
+            )
         elif not path and mount.rpartition("/")[2]:
             # The mount point without its final slash, where the page needs other relative links.
-            found = web.page_without_slash(mount.encode("latin-1"))
+            response = web.page_without_slash(mount.encode("latin-1"))
         else:
-            found = self._answer(path or "/", query)
-        start(f"{found.status} {HTTPStatus(found.status).phrase}", found.headers)
-        return [found.body]
+            response = self._answer(path or "/", query)
+        start(f"{response.status} {HTTPStatus(response.status).phrase}", response.headers)
+        return [response.body]
 
     def _answer(self, path: str, query: str) -> web.Response:
         """The response for a path. ``web.SHOWN`` names, for each path, the reports that it shows,
@@ -73,21 +75,21 @@ class Monitor:
             return web.absent(path)
         if path == "/livez":
             return web.liveness(self._store)
-        found: dict[str, Any] = {}
+        reports: dict[str, Any] = {}
         try:
             for name in web.SHOWN[path]:
                 # A client combines the metrics of all members. It needs the status to know the
                 # members, and ``SHOWN`` lists the status before the metrics.
                 if name == "metrics" and is_client(self._store):
-                    found[name] = self._ring.read(self._store, found["status"])
+                    reports[name] = self._ring.read(self._store, reports["status"])
                 else:
-                    found[name] = web.question(self._store, name)()
-            if "metrics" in found:
-                backlogs = self._backlogs.figures(self._store, found["status"])
-                found["metrics"] = found["metrics"] | backlogs
+                    reports[name] = web.question(self._store, name)()
+            if "metrics" in reports:
+                backlogs = self._backlogs.figures(self._store, reports["status"])
+                reports["metrics"] = reports["metrics"] | backlogs
         except DynamoKVError as error:
             return web.failure(path, error)
-        return web.answer(path, found, query, self._level)
+        return web.answer(path, reports, query, self._level)
 
 
 def join_in_background(

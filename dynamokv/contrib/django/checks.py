@@ -1,7 +1,9 @@
 """Refuses two caches, or two channel layers, that have the same ring and the same prefix.
 
 Such caches would share their keys, so ``clear()`` of one would empty both. Such layers would
-receive each other's messages. ``contrib.sharing`` explains how the mistake comes about.
+receive each other's messages. The mistake is easy to make after a move from Redis, where a database
+number keeps two caches apart: a ring has no such numbers. A cache's *source* is the object that
+opens its member or client.
 
 Rules:
     - One of Django's system checks reports the mistake. The check opens no store, because the ring
@@ -67,6 +69,8 @@ def _refuse(
     users: Mapping[str, tuple[Any, str]],
     about: Callable[[list[str]], checks.CheckMessage],
 ) -> None:
+    """Raise the error that ``about`` makes, if several ``users`` match ``own``. ``users`` maps each
+    alias to a pair of a source and a prefix, and ``own`` is such a pair."""
     aliases = [alias for alias, other in users.items() if _is_shared(own, other)]
     if len(aliases) > 1 and not (error := about(aliases)).is_silenced():
         raise ConfigError(f"({error.id}) {error.msg} {error.hint}")
@@ -96,23 +100,23 @@ def _about_caches(aliases: list[str]) -> checks.CheckMessage:
 def _caches() -> dict[str, tuple[Any, str]]:
     """Maps the alias of each dynamokv cache to its ``Source`` (the object that opens its store) and
     its ``KEY_PREFIX``."""
-    found = {}
+    by_alias = {}
     for alias, _ in _ours(caches.settings, "django.cache"):
         with ignoring(Exception):
-            found[alias] = caches[alias]._source, str(caches[alias].key_prefix)
-    return found
+            by_alias[alias] = caches[alias]._source, str(caches[alias].key_prefix)
+    return by_alias
 
 
 def _layers() -> dict[str, tuple[Any, str]]:
     """By alias, the source of each dynamokv channel layer's cache, and the layer's prefix."""
-    found = {}
+    by_alias = {}
     ours = _caches()
     for alias, layer in _ours(getattr(settings, "CHANNEL_LAYERS", {}), "channels"):
         config = layer.get("CONFIG") or {}
         if cache := ours.get(config.get("cache", "default")):
             source, _ = cache
-            found[alias] = source, config.get("prefix", "asgi")
-    return found
+            by_alias[alias] = source, config.get("prefix", "asgi")
+    return by_alias
 
 
 def _ours(entries: Mapping[str, Any], module: str) -> Iterator[tuple[str, Any]]:

@@ -57,12 +57,12 @@ vars(probes).update(sync_capable=True, async_capable=True)
 def _probe(request: Any) -> Any:
     query = request.META.get("QUERY_STRING", "")
     if request.path_info.startswith("/livez"):
-        found = web.liveness(None)  # always alive: a server retries its member without a restart
+        answer = web.liveness(None)  # always alive: a server retries its member without a restart
     elif getattr(settings, "DYNAMOKV_PROBE_DETAILS", False) and not _is_forwarded(request):
-        found = _readiness(query)
+        answer = _readiness(query)
     else:
-        found = web.verdict(_readiness(query))
-    response = HttpResponse(found.body, status=found.status, headers=dict(found.headers))
+        answer = web.verdict(_readiness(query))  # the same answer, without its reason
+    response = HttpResponse(answer.body, status=answer.status, headers=dict(answer.headers))
     response._has_been_logged = True  # or Django mails each 503 to ADMINS
     return response
 

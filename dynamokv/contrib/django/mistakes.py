@@ -16,6 +16,8 @@ from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.parsing import NO_DATABASES, cache_timeout
 from dynamokv.errors import ConfigError, UsageError
 
+# The names of settings, by who reads them. Django's belong beside ``OPTIONS``. Those of this cache
+# backend, and those of the member or client that it opens, belong inside.
 OF_DJANGO: Final = ("BACKEND", "LOCATION", "TIMEOUT", "KEY_PREFIX", "KEY_FUNCTION", "VERSION")
 OF_THE_BACKEND: Final = (
     "EVICT",

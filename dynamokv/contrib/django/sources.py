@@ -149,12 +149,12 @@ class Lent(Source):
         is_simulated = isinstance(store, BlockingStore) and Internals(store).clock != SYSTEM_CLOCK
         super().__init__(live_in_tests or is_simulated)
         self._lent = store
-        self._was_found = False
+        self._was_found = False  # ``_store`` has returned the handle, so its path is imported
 
     def known_store(self) -> BlockingStore | None:
         """The handle, unless its path has not been imported yet."""
-        found = self._found() if self._was_found else self._lent
-        return found if isinstance(found, BlockingStore) else None
+        handle = self._found() if self._was_found else self._lent
+        return handle if isinstance(handle, BlockingStore) else None
 
     def _is_open(self) -> bool:
         return self._was_found  # The first import of its module may join a ring.
@@ -170,14 +170,14 @@ class Lent(Source):
         boot.serve(self._found())
 
     def _store(self, hurried: bool) -> BlockingStore:
-        found = self._found()
-        if not isinstance(found, BlockingStore):
+        handle = self._found()
+        if not isinstance(handle, BlockingStore):
             raise ConfigError(
                 "OPTIONS['store'] must be a handle from dynamokv.join() or connect(), or its "
-                f"dotted path, not {found!r}: open the handle before the first use of the cache"
+                f"dotted path, not {handle!r}: open the handle before the first use of the cache"
             )
         self._was_found = True
-        return found
+        return handle
 
 
 class Configured(Source):
@@ -200,6 +200,7 @@ class Configured(Source):
             self.handle = member_of_host(config, timeout)
         else:
             self.handle = url.lazy_client(config, timeout)
+        # The handle is not connected yet. This is the policy that opens it, and says when it has.
         self._opening = cast("LazyOpening", lazy_opening(self.handle))
         has_peers = isinstance(config, NodeConfig) and config.shared is True and bool(config.seeds)
         self._lacks_entry = has_peers and process.lacks_entry()

@@ -2,7 +2,7 @@
 
 The backend derives from ``DynamoCache``, and is a class of its own because some methods return
 other results in django-redis than in Django. Most methods only adapt the arguments or the result of
-the method that they inherit. They share three conventions:
+the method that they inherit. They share four conventions:
 
 - ``@command`` refuses a Redis ``client`` as an argument, and makes each error also an instance of
   the matching class of redis-py.
@@ -10,6 +10,8 @@ the method that they inherit. They share three conventions:
   then reaches its final ``return None``. If the key may belong to a session, it is passed to
   ``_ignoring``, because sessions have their own rule. Errors are always ignored for Django's
   session engine ``cached_db``, and never for the session engine ``cache``.
+- ``change_entry`` changes a key by compare-and-set. Its function gets the stored data, or
+  ``NO_VALUE``, and returns a pair: the data to store, or ``UNCHANGED``, and the result of the call.
 - A key is called *made* if ``client.make_key`` has already added its prefix and version.
 """
 
@@ -45,6 +47,8 @@ from dynamokv.contrib.django.redis_api.stored import whole_number
 from dynamokv.errors import DynamoKVError, UsageError, one_line, repr_of
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(
     reads="get get_many has_key ttl pttl",
     others="set add set_many delete delete_many clear incr decr incr_version touch persist "
@@ -190,8 +194,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
                 return self._set(key, name, value, ttl)
             data = self._dump(value)
 
-            def replace(found: Any) -> tuple[Any, bool]:
-                return (UNCHANGED, False) if found is NO_VALUE else (data, True)
+            def replace(stored: Any) -> tuple[Any, bool]:
+                return (UNCHANGED, False) if stored is NO_VALUE else (data, True)
 
             return change_entry(self._bucket, name, replace, ttl=ttl, keeps_expiry=False)
         return None

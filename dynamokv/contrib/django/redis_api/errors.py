@@ -30,9 +30,9 @@ def wrong_type(data: Any, wanted: str) -> WrongType:
     """The error for a call that needs the type ``wanted``, on a key that holds ``data``. A
     collection is stored as a list that begins with the name of its type. The message begins with
     ``WRONGTYPE``, because code for Redis recognises this error by that word."""
-    found = data[0] if type(data) is list else "value"
+    held = data[0] if type(data) is list else "value"
     return WrongType(
-        f"WRONGTYPE: the key holds a {found}, and this call needs a {wanted}: use another key, or "
+        f"WRONGTYPE: the key holds a {held}, and this call needs a {wanted}: use another key, or "
         "delete this one first"
     )
 

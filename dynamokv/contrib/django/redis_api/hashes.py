@@ -36,6 +36,8 @@ def _with_names_of_version_6[F: Callable[..., Any]](method: F) -> F:
     return cast(F, call)
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(
     reads="hlen hkeys hexists hget hgetall",
     others="hset hdel",
@@ -62,7 +64,7 @@ class HashMethods(CollectionCache):
             raise UsageError("hset() needs a value for its field: to store None, use mapping=")
         pairs = [*([] if field is None else [(field, value)]), *(mapping or {}).items()]
         at_least_one(pairs, "hset", "field")
-        return self._put(HASH, key, version, {_name(it): self._dump(new) for it, new in pairs})
+        return self._put(HASH, key, version, {_name(name): self._dump(new) for name, new in pairs})
 
     @command
     @_with_names_of_version_6

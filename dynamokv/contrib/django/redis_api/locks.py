@@ -1,4 +1,9 @@
-"""``cache.lock`` of a ``DjangoRedisCache``."""
+"""``cache.lock`` of a ``DjangoRedisCache``.
+
+Code that was written for django-redis catches redis-py's exceptions, such as
+``redis.exceptions.LockError``. So the methods here only add ``@command``, which makes an error of
+dynamokv also an instance of the matching class of redis-py.
+"""
 
 # ruff: noqa: D102 (CacheLock describes the methods)
 

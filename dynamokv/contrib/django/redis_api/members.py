@@ -41,16 +41,16 @@ def merged(stored: dict[Any, Any], identify: Callable[[Any], Any]) -> dict[Any, 
     If merged members have different scores, the last score wins. That is the highest, because a
     sorted set is stored in order.
     """
-    # Each value of ``found`` repeats its key, because a lookup in a dict does not return the key
+    # Each value of ``unique`` repeats its key, because a lookup in a dict does not return the key
     # object that the dict holds, and we need that object's encodings.
-    found: dict[Any, tuple[Any, Any]] = {}
+    unique: dict[Any, tuple[Any, Any]] = {}
     for data, value in stored.items():
         member = identify(data)
-        if earlier := found.pop(member, None):
+        if earlier := unique.pop(member, None):
             twin, _ = earlier
             member = SerializedInteger.of(member, *_encodings(twin), data)
-        found[member] = member, value
-    return dict(found.values())
+        unique[member] = member, value
+    return dict(unique.values())
 
 
 def as_stored(members: dict[Any, Any]) -> dict[Any, Any]:

@@ -1,4 +1,9 @@
-"""The settings and the serializers of django-redis."""
+"""The settings and the serializers of django-redis, for ``DjangoRedisCache``.
+
+A project that moves from django-redis should be able to keep its ``OPTIONS``. ``translated`` turns
+them into those of ``DynamoCache``. ``RedisEncoding`` encodes values, and the *members* of sets and
+sorted sets, so that they compare and sort as they would in Redis.
+"""
 
 from __future__ import annotations
 

@@ -57,6 +57,8 @@ class _MembersClaimed(Exception):
     claims."""
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(
     reads="scard smembers sismember smismember srandmember sscan sscan_iter sdiff sinter sunion",
     others="sadd srem spop smove sdiffstore sinterstore sunionstore",
@@ -78,8 +80,8 @@ class SetMethods(CollectionCache):
         at_least_one(members, "srem")
         unwanted = {*map(self._member, members)}
 
-        def remove(found: Members) -> int:
-            return len([found.pop(member) for member in unwanted if member in found])
+        def remove(stored: Members) -> int:
+            return len([stored.pop(member) for member in unwanted if member in stored])
 
         return self._take(key, version, remove)
 
@@ -158,8 +160,8 @@ class SetMethods(CollectionCache):
     def smismember(self, key: str, *members: Any, version: int | None = None) -> list[bool]:
         """For each of these members, whether a set has it."""
         at_least_one(members, "smismember")
-        found = self._members(SET, key, version)
-        return [self._member(member) in found for member in members]
+        stored = self._members(SET, key, version)
+        return [self._member(member) in stored for member in members]
 
     @command
     def srandmember(self, key: str, count: int | None = None, version: int | None = None) -> Any:
@@ -189,8 +191,8 @@ class SetMethods(CollectionCache):
         values = map(self._encoding.load, self._members(SET, key, version))
         if match and isinstance(match, str):
             pattern = Pattern(match)
-            return (it for it in values if isinstance(it, str) and pattern.matches(it))
-        return (it for it in values if not match or it == match)
+            return (value for value in values if isinstance(value, str) and pattern.matches(value))
+        return (value for value in values if not match or value == match)
 
     @command
     def sdiff(self, *keys: str, version: int | None = None) -> set[Any]:
@@ -237,9 +239,13 @@ class SetMethods(CollectionCache):
         overdue: set[bytes] = set()  # the tokens of claims that are no longer waited for
 
         def checked(members: Members) -> T:
-            claims = {it: token for it, token in members.items() if token and token not in overdue}
+            claims = {
+                member: token for member, token in members.items() if token and token not in overdue
+            }
             result = edit(members)
-            if broken := [token for it, token in claims.items() if members.get(it) != token]:
+            if broken := [
+                token for member, token in claims.items() if members.get(member) != token
+            ]:
                 raise _MembersClaimed(*broken)
             return result
 
@@ -271,14 +277,17 @@ class SetMethods(CollectionCache):
         a member that is added to it meanwhile is not lost."""
         at_least_one(keys, method, "key")
         others = [key for key in keys if self._key(key, version) != target]
-        found = {key: self._members(SET, key, version) for key in others}
+        other_sets = {key: self._members(SET, key, version) for key in others}
 
+        # Gets the target's stored value. Returns the value to store, and the result of the call.
         def replace(data: Any) -> tuple[Any, int]:
-            own = self._unpacked(SET, data) if len(others) < len(keys) else {}
-            combined = combine(*(set(found.get(key, own)) for key in keys))
-            members = {it: own.get(it) for it in combined}
+            target_members = self._unpacked(SET, data) if len(others) < len(keys) else {}
+            combined = combine(*(set(other_sets.get(key, target_members)) for key in keys))
+            members = {member: target_members.get(member) for member in combined}
             if combine is set.union:  # Claims stay, unless their members are added again.
-                members |= dict.fromkeys(it for other in found.values() for it in other)
+                members |= dict.fromkeys(
+                    member for other in other_sets.values() for member in other
+                )
             return packed(SET, members), len(members)
 
         return change_entry(self._bucket, target, replace, keeps_expiry=False)

@@ -31,6 +31,8 @@ type Bound = float | str
 ``"(5"``, excludes the bound itself from the range."""
 
 
+# The methods that get a span while tracing is on. ``store`` names the attribute that holds the
+# handle or bucket.
 @traced(
     reads="zcard zcount zscore zrank zrange zrevrange zrangebyscore zrevrangebyscore",
     others="zadd zincrby zrem zremrangebyscore zpopmin zpopmax",
@@ -69,7 +71,9 @@ class SortedSetMethods(CollectionCache):
                 "zadd() takes nx without xx, gt and lt, only one of gt and lt, and incr with only "
                 "one member"
             )
-        scores = {self._member(it, SORTED_SET): _score(score) for it, score in mapping.items()}
+        scores = {
+            self._member(value, SORTED_SET): _score(score) for value, score in mapping.items()
+        }
 
         def add(members: Members) -> int | float | None:
             count = 0
@@ -233,7 +237,7 @@ class SortedSetMethods(CollectionCache):
         """Order the dict by score, and equal scores by the bytes of their members, as Redis
         does."""
         rank = self._encoding.rank
-        scored = sorted(members.items(), key=lambda it: (it[1], rank(it[0])))
+        scored = sorted(members.items(), key=lambda pair: (pair[1], rank(pair[0])))
         members.clear()
         members.update(scored)
 
@@ -250,7 +254,10 @@ class SortedSetMethods(CollectionCache):
 
     def _shown(self, scored: Scored, withscores: bool, cast: Cast) -> list[Any]:
         load = self._encoding.load
-        return [(load(it), _cast(score, cast)) if withscores else load(it) for it, score in scored]
+        return [
+            (load(member), _cast(score, cast)) if withscores else load(member)
+            for member, score in scored
+        ]
 
 
 def _score(given: Any) -> float:

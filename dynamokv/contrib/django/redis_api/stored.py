@@ -91,6 +91,8 @@ class CollectionCache(DynamoCache):
         """Let ``edit`` change the dict of members in place, store the changed dict, and return the
         result of ``edit``. If another write came first, ``edit`` runs again."""
 
+        # ``change_entry`` applies this by compare-and-set. It gets the stored value, and returns
+        # the value to store and the result of the call.
         def change(data: Any) -> tuple[Any, T]:
             before = self._unpacked(kind, data)
             result = edit(members := dict(before))

@@ -51,8 +51,8 @@ Command = DynamoKVCommand
 def _cache_of(alias: str | None, is_session: bool, version: int | None) -> site.SiteCache:
     """How to reach the ring of a cache, and how that cache stores keys and values. The arguments
     are the options ``--cache``, ``--session`` and ``--version``."""
-    backends = {name: import_string(it["BACKEND"]) for name, it in caches.settings.items()}
-    ours = [name for name, it in backends.items() if DynamoCache in getattr(it, "__mro__", ())]
+    backends = {name: import_string(entry["BACKEND"]) for name, entry in caches.settings.items()}
+    ours = [name for name, cls in backends.items() if DynamoCache in getattr(cls, "__mro__", ())]
     if alias is None and is_session:
         alias = settings.SESSION_CACHE_ALIAS
     elif alias is None:
