@@ -143,8 +143,8 @@ class Latencies:
     def on_sent(self, client: bytes, messages: list[Message], now: float) -> None:
         """These messages go to a client, and some may answer its requests."""
         for message in messages:
-            if found := self.unanswered.pop((client, getattr(message, "id", 0)), None):
-                window, arrived, _ = found
+            if timing := self.unanswered.pop((client, getattr(message, "id", 0)), None):
+                window, arrived, _ = timing
                 window.add(now - arrived)
 
 

@@ -1,5 +1,6 @@
 """Carries an application's batch of atomic calls to the ring, and collects an outcome for each.
 
+An *atomic* call is decided by Paxos among its key's *owners*, the members that store the key.
 A batch may name any number of keys, with different owners. One request for each key would be slow,
 and no single member can decide them all. So the batch is split by the members that serve its keys.
 
@@ -64,6 +65,8 @@ RETRY_PARTS: Final = 4
 causes the failures."""
 
 _SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
+"""The failures that ask for another attempt. After ``REGROUP`` nothing was applied. After
+``REPEAT`` a write may have been."""
 
 _TOO_LATE: Final = Refusal(
     "overloaded_waiting", "the batch timed out before this key was sent: pass a longer timeout"
@@ -71,7 +74,8 @@ _TOO_LATE: Final = Refusal(
 
 
 class _Calls(Protocol):
-    """What a batch needs of ``Calls``."""
+    """What a batch needs of ``Calls``. ``submit`` returns a *ticket*, the number of the request.
+    ``has_turn`` says that the request need not wait for earlier writes of its keys."""
 
     unanswered: Sized
 
@@ -86,7 +90,8 @@ class _BatchCall:
     """One batch that the application has submitted, and its progress.
 
     Attributes:
-        names, calls, outcomes: parallel lists.
+        names, calls, outcomes: parallel lists of the keys (each with its bucket), their encoded
+            calls, and their outcomes. An outcome is empty until it arrives.
         left: how many outcomes are missing.
         answer_bytes: the size of the outcomes that have arrived.
         requests: its unanswered requests, as an ordered set.
@@ -333,6 +338,7 @@ class AtomicBatches:
         if failed.code == m.FailedCode.REPEAT:
             batch.mark_as_retries(group)
         left = batch.deadline - self._now()
+        # *Shed* means refused because of load, and not for lack of storage space.
         is_shed = failed.code == m.FailedCode.OVERLOADED and not failed.no_room
         may_repeat = failed.code in _SEND_AGAIN or (len(group) > 1 and may_succeed_alone(failed))
         if is_shed and m.Cause.HELD not in failed.cause and left > 2 * limits.QUEUE_SECONDS:

@@ -58,6 +58,9 @@ _QUORUM_OPTIONS: Final[attrgetter[Any]] = attrgetter("level", "sloppy")
 class _OrderedPut(WaitingWrite):
     """A call that has had to wait, or has several keys.
 
+    The base class has ``timer``, which is None unless the call waits; ``sent``, the request in
+    flight that carries the call; and ``is_alone``, which forbids it to share a request.
+
     Attributes:
         place: its position in the order of writes: its own ticket, or the ticket of its batch's
             first request.
@@ -77,6 +80,9 @@ class _OrderedPut(WaitingWrite):
 
 
 class _SentPuts(SentWrites[_OrderedPut]):
+    """The future for the reply to one request in flight, which carries its ``writes``. If several
+    puts were joined, ``shared`` has their request, and splits its reply."""
+
     shared: SharedPut | None = None
 
 
@@ -109,6 +115,7 @@ class PutOrder:
         self._is_unsent = is_unsent
         self._drop = drop
         self._hurry = hurry
+        # Counts the waiting writes and runs their timers. It passes a refused one to the callback.
         self._waiting = WriteWaits(loop, state, self._leave_line)
         self.unwaited: dict[int, bytes] = {}
         self._puts: dict[int, _OrderedPut] = {}  # by ticket, unless they are cancelled
@@ -393,8 +400,8 @@ class PutOrder:
                 self._waiting.begin(put)
                 line.appendleft(put)
         elif sent.shared and type(reply) is m.PutDone:
-            for put, own in zip(puts, sent.shared.split(reply)[0], strict=True):
-                self._answer(put, own)
+            for put, own_reply in zip(puts, sent.shared.split(reply)[0], strict=True):
+                self._answer(put, own_reply)
         else:
             for put in puts:
                 self._answer(put, reply)

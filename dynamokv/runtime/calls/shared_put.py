@@ -1,7 +1,10 @@
 """One request for the puts of several calls, and each call's share of its reply.
 
-Several of these puts may write the same key. The caller only joins puts of one kind, and the kind
-says what is sent:
+A request costs about as much for one put as for many, so ``Batcher`` and ``PutOrder`` join
+concurrent puts of this process. Each call is known by its *ticket*, a number.
+
+Several of these puts may write the same key. Only puts of one kind are joined, and the kind says
+what is sent for such a key:
 
 - Puts with a *context*, which names the versions that a put replaces, are all sent. The
   coordinator applies one after the other.

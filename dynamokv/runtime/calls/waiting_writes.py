@@ -1,6 +1,8 @@
 """The writes that wait for earlier ones of their keys: their timeouts, bounds and answers.
 
-``put_order`` and ``write_order`` decide when a write may go. Until then it is counted here.
+A process keeps its writes of one key in order, by sending one request for that key at a time.
+``put_order`` (for ordinary keys) and ``write_order`` (for atomic keys) decide when a write may go.
+Until then it is counted here, and has a timer that refuses it at its deadline.
 
 Rules:
     - Waiting uses up the call's timeout (``budget_ms``). The wait counts from the end of the event
@@ -40,6 +42,7 @@ class WaitingWrite:
     """A call that may have to wait.
 
     Attributes:
+        ticket, waiter: the number of the call, and the future for its reply.
         deadline: the end of its timeout, in the clock's monotonic seconds.
         timer: ends its wait; None unless it waits.
         sent: the request in flight that it is a part of.

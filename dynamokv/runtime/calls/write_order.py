@@ -85,9 +85,11 @@ class WriteOrder:
         self._submit = submit
         self._is_unsent = is_unsent
         self._forget = forget
-        self._lines: dict[bytes, _KeyLine] = {}
+        self._lines: dict[bytes, _KeyLine] = {}  # by *name*, which is a key with its bucket
         self._claimed: set[bytes] = set()  # the keys that batches write
-        self._writes: dict[int, WaitingWrite] = {}
+        self._writes: dict[int, WaitingWrite] = {}  # by ticket, until answered or cancelled
+        # Counts the waiting writes, and refuses them when they are late or too many. A write has a
+        # ``timer`` only while it waits, and ``sent`` is the request in flight that carries it.
         self._waiting = WriteWaits(loop, state, self._answer)
 
     def add(self, ticket: int, request: m.AtomicRequest, waiter: ReplyFuture) -> None:

@@ -1,6 +1,8 @@
 """Lets a message wait until its rows are in memory, while the member serves other messages.
 
-A *cold* row is one that is only on the disk. Three parts work together, and this module connects
+A *cold* row is one that is only on the disk. The protocol core reads its store synchronously, so
+one such row would stop the whole event loop. Instead, the core's *step*, which is its handling of
+one message, is abandoned and repeated later. Three parts work together, and this module connects
 them:
 
 1. The *working set* caches the rows in use. At a cold row it starts a *fetch* on another thread,

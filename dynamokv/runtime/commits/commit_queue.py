@@ -11,6 +11,9 @@ each other in this file:
 4. ``_end_job`` *releases* one effect for each write, for the executor to carry out:
    the write's ``then``, usually an acknowledgement, or its ``otherwise`` if the batch has failed.
 
+The core does no I/O: it returns *effects*, which describe what it wants done, and the *executor*
+carries them out. The *engine* is the storage engine.
+
 Work that may wait for the disk is a *job*. A subclass says where jobs run: on a thread, or on a
 simulated disk. All other code runs on the event loop.
 

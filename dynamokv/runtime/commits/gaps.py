@@ -120,10 +120,10 @@ class Gaps:
         at = bisect_left(self._starts, start)
         for low in self._starts[max(at - 1, 0) : at + 1]:
             if low <= end and start <= self.known[low][0]:
-                high, more = self._pop(low)
+                high, neighbour_cost = self._pop(low)
                 start = min(start, low)
                 end = max(end, high)
-                cost += more
+                cost += neighbour_cost
         return self._add(start, end, cost)
 
     def _add(self, start: bytes, end: bytes, cost: float) -> bool:

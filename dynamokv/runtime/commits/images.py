@@ -1,6 +1,7 @@
 """Copy-on-write for a backup: keeps the atomic rows of one member as they were at one instant
 between two batches of writes, the *cut*.
 
+Atomic rows hold the keys that Paxos decides, which are the keys that transactions write.
 A backup reads for a long time, while writes go on. If it read the present rows, it could save one
 half of a transaction. So before a batch first changes an atomic row after the cut, the store gets a
 copy of it: its *image*, whose key is the row's key with a prefix. ``keep`` is called before each
@@ -131,6 +132,7 @@ class Images:
         self.is_cut = False
         self.size_bytes = 0
         self.loss = SnapshotLoss.NONE
+        # The key ranges of the snapshot: those of its partitions, and that of its own images.
         self._ranges = [
             *map(row_keys.partition_range, partitions),
             (self.prefix, row_keys.end_of_prefix(self.prefix)),
@@ -213,16 +215,16 @@ class Images:
         """The records that these keys had at the cut, for as many of the keys, in their order, as
         fit into one page. A missing row has an empty record."""
         page = PageBudget(self._clock)
-        found = dict[bytes, bytes]()
+        records_at_cut = dict[bytes, bytes]()
         for key, row in self._present(keys):
             image = self._engine.get(self.prefix + key) if self.size_bytes else None
             record = (row or b"") if image is None else image
             # Values that a clear mark hides are shown as expired.
-            found[key] = record and as_saved(self._clears, key, record)
+            records_at_cut[key] = record and as_saved(self._clears, key, record)
             page.add(key, max(record, row or b"", key=len))
             if page.is_full:
                 break
-        return found
+        return records_at_cut
 
     def _present(self, keys: Sequence[bytes]) -> Iterator[Row]:
         """The present rows of these keys. The LSM engine caches what ``get`` reads, so neighbours
@@ -249,7 +251,7 @@ class Images:
         and without their values. Returns the rows and the key at which the next page starts. That
         key is empty after the last page."""
         prefix = self.prefix
-        found = dict[bytes, bytes]()
+        heads_at_cut = dict[bytes, bytes]()
         row_budget = PageBudget(self._clock)
         image_budget = PageBudget(self._clock)
         # Only the value of a row says whether a clear has deleted it.
@@ -267,10 +269,10 @@ class Images:
             at_cut |= {key[len(prefix) :]: image for key, image in images if image is not None}
             for key, row in sorted(at_cut.items()):
                 if row and key < until:
-                    found[key] = without_values(as_listed(self._clears, key, row))
+                    heads_at_cut[key] = without_values(as_listed(self._clears, key, row))
             if until < end or row_budget.is_full or image_budget.is_full:
-                return found, until
-        return found, b""
+                return heads_at_cut, until
+        return heads_at_cut, b""
 
 
 def rows_in(engine: StorageEngine, start: bytes, end: bytes, whole: bool = False) -> Iterator[Row]:

@@ -90,6 +90,8 @@ class Snapshot:
 
     Attributes:
         partitions, ring_version: this member's partitions and ring version at the pause.
+        images: keeps and reads the rows as they were at the cut. Its ``loss`` is the reason for
+            which the snapshot has to end, and is false while there is none.
         fingerprints: by partition, its hash at the cut; ``UNKNOWN`` where there is none.
         has_clears: at the pause, the ring had clear marks, which hide the keys of cleared caches.
             Then no fingerprint is taken.
@@ -220,8 +222,8 @@ class Snapshots:
             for partition in snapshot.partitions:
                 # This gives one hash of the partition's Merkle root, or none if it has no tree
                 # here.
-                for found in Comparison(state, roots_of(state, [partition])).fingerprints():
-                    snapshot.fingerprints[partition] = found
+                for fingerprint in Comparison(state, roots_of(state, [partition])).fingerprints():
+                    snapshot.fingerprints[partition] = fingerprint
 
     def _end_pause(self, snapshot: Snapshot) -> None:
         if snapshot.paused_until is not None:

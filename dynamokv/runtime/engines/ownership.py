@@ -92,7 +92,7 @@ class EngineClaim:
         self._directory = directory
         self._is_marked = read_mark(directory) is not None
         self._files = [name for name in names_in(directory) if not is_of_member(name)]
-        self._is_searched = False
+        self._is_searched = False  # whether the files were searched for another engine's store
         # A built-in engine that has no files here will find no member, so check before it opens.
         if engine_name in _STORE_FILES and not any(
             map(_STORE_FILES[engine_name].fullmatch, self._files)
@@ -133,10 +133,10 @@ class EngineClaim:
         # of the application's SQLite database.
         in_use = _open_files()
         size_bytes = 0
-        for count, (path, found) in enumerate(_regular_files(directory, names)):
-            if (found.st_dev, found.st_ino) in in_use:
+        for count, (path, file_stat) in enumerate(_regular_files(directory, names)):
+            if (file_stat.st_dev, file_stat.st_ino) in in_use:
                 continue
-            size_bytes += found.st_size
+            size_bytes += file_stat.st_size
             if size_bytes > SEARCH_BYTES_MAX or count >= SEARCH_FILES_MAX:
                 break
             if _has_identity(path):
@@ -175,8 +175,8 @@ def _regular_files(directory: Path, names: list[str]) -> Iterator[tuple[Path, os
         paths = [directory / name / child for child in inner] if inner else [directory / name]
         for path in paths:
             with suppress(OSError):
-                if ENGINE_MARK not in inner and stat.S_ISREG((found := path.stat()).st_mode):
-                    yield path, found
+                if ENGINE_MARK not in inner and stat.S_ISREG((file_stat := path.stat()).st_mode):
+                    yield path, file_stat
 
 
 def _open_files() -> set[tuple[int, int]]:
@@ -184,8 +184,8 @@ def _open_files() -> set[tuple[int, int]]:
     opened = set()
     for descriptor in names_in(Path("/dev/fd")):
         with suppress(OSError):
-            found = os.fstat(int(descriptor))
-            opened.add((found.st_dev, found.st_ino))
+            file_stat = os.fstat(int(descriptor))
+            opened.add((file_stat.st_dev, file_stat.st_ino))
     return opened
 
 

@@ -1,5 +1,5 @@
 """What a member tells the command ``top``: the hot keys and the slow calls of its own process, of
-its workers, and of the clients that report to it.
+its workers (the other processes of its host that use it), and of the clients that report to it.
 
 An *asker* is one run of ``top``, which sends an ``Inspect`` again and again. While there is one,
 the member samples keys: it sets *taps*, which wrap methods that calls pass through. *Reporters* are

@@ -76,7 +76,8 @@ def topics(core: MemberNode) -> Topics:
 def serve(
     state: NodeState, known: Topics, asked: Observe, perform: Callable[[list[Effect]], None]
 ) -> None:
-    """Answer a question, now or when its rows have been fetched."""
+    """Answer a question, now or when its rows have been fetched. ``asked`` has the question and its
+    sender, ``known`` the function for each topic, and ``perform`` sends the answer."""
     origin, request = asked
     try:
         # Within ``attempt``, a row that is not in memory raises, and does not block the loop.
@@ -119,6 +120,7 @@ def _describe_key(core: MemberNode, request: Inspect) -> dict[str, Any]:
     partition = row_keys.partition_of(key)
     record = state.reader.visible(key) or b""
     versions = _versions(state, key, record) if record else []
+    # ``why_not`` gives the reason, if any, for which this copy may not serve such a purpose.
     unfit = state.health.why_not(eligibility.COUNT, (partition,))
     read = local_read_of(core, request.subject)
     copy_state = versions[0]["state"] if versions else "missing"
@@ -166,14 +168,14 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
     dot = dot._replace(time=register.version or dot.time)
     # The content is a byte for its kind, and then the value. A deleted key has none.
     version = Version(dot, content[1:], tombstone=not content, expires_ms=register.expires_ms)
-    found = _described(version, now_ms)
+    description = _described(version, now_ms)
     if intent := intent_in(content):
         held = {"state": "held", "written": intent.began_ms / 1000}
-        return [found | held | {"evictable": False, "primary": intent.primary}]
-    found["evictable"] = content.startswith(evictable.KINDS)
-    found["bytes"] += _bytes_of_parts(record)
+        return [description | held | {"evictable": False, "primary": intent.primary}]
+    description["evictable"] = content.startswith(evictable.KINDS)
+    description["bytes"] += _bytes_of_parts(record)
     is_cleared = has_cleared_value(state.ring.clears, key, record)
-    return [found | {"state": "cleared"} if is_cleared else found]
+    return [description | {"state": "cleared"} if is_cleared else description]
 
 
 def _counter_state(record: bytes, now_ms: int) -> str:

@@ -92,6 +92,7 @@ class WaitLog:
         self._stalls: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
         # The waits of the last sample, each with its span; None if it was seen only once.
         self._seen: dict[Hashable, _WaitSpan | None] = {}
+        # When this log began, when the last sample was taken, and when the member last had work.
         self._started = self._sampled = self._worked = time.time()
         self._calls = self._commits = 0  # the totals at the last sample
         self._commit_level = 0.0  # rises by one with each commit, and falls by one each second
@@ -174,14 +175,14 @@ def _durations(
     """The seconds that each cause has taken of this time. Waits that overlap, as those of two
     requests for one key, count once."""
     seconds = defaultdict[Blame, float](float)
-    counted = dict[Blame, float]()
+    counted_until = dict[Blame, float]()
     for stall in stalls:
         seconds[stall.blame] += stall.within(since, until)
     for wait in waits:
-        start = max(wait.since, counted.get(wait.blame, since))
+        start = max(wait.since, counted_until.get(wait.blame, since))
         end = min(wait.until, until)
         if start < end:
-            counted[wait.blame] = end
+            counted_until[wait.blame] = end
             seconds[wait.blame] += end - start - sum(stall.within(start, end) for stall in stalls)
     return seconds
 
@@ -197,7 +198,12 @@ def _checksums(message: Any) -> Sequence[int]:
 
 
 def _waits(runtime: MemberRuntime) -> Iterator[_Sighting]:
-    """All that the member waits for now, from each place in which a request can wait."""
+    """All that the member waits for now, from each place in which a request can wait.
+
+    The places are, in this order: operations that lack answers; answers that are held back for the
+    holders of read leases; writes that need room in the store; failed calls before their retry; the
+    job at the disk; the member's start; and the queue of unsent calls.
+    """
     core = runtime.core
     state = core.state
     here = (state.node_id,)

@@ -165,6 +165,8 @@ class ClientRuntime(DirectRuntime):
     # --- on the loop ------------------------------------------------------------------------------
 
     def resume(self, unfinished: Unfinished, future: ThreadFuture) -> None:
+        """Finish a direct call on the loop. ``future`` gets its reply. If the request was sent, the
+        core takes the attempt over, and is given the frames that still arrive on its line."""
         if not isinstance(unfinished, Sent):
             super().resume(unfinished, future)
             return

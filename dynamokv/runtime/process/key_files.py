@@ -62,7 +62,7 @@ class ProcessKeys:
         self.error = ""
         self._remind_at = 0.0
         self._reloading: asyncio.Task[None] | None = None
-        self._found = self._read()
+        self._found = self._read()  # the keys in use, to notice when the files change
         secrets, authorized = self._found
         self.ring = Keyring(secrets, authorized)
         if (
@@ -89,7 +89,7 @@ class ProcessKeys:
 
     async def _reload(self, transport: ZeroMQTransport, is_closed: Callable[[], bool]) -> None:
         try:
-            found = await in_thread("dynamokv-keys", self._read)
+            keys_read = await in_thread("dynamokv-keys", self._read)
         except ConfigError as error:
             now = transport.loop.time()
             if str(error) != self.error or now >= self._remind_at:
@@ -98,10 +98,10 @@ class ProcessKeys:
             self.error = str(error)
             return
         self.error = ""
-        if found == self._found or is_closed():
+        if keys_read == self._found or is_closed():
             return
-        self._found = found
-        secrets, authorized = found
+        self._found = keys_read
+        secrets, authorized = keys_read
         self.ring.adopt([KeyPair(secret) for secret in secrets], authorized)
         transport.keys_changed()
         log.warning("the key files have changed: %d keys may connect now", len(self.ring.roles))
@@ -144,20 +144,20 @@ async def open_keys(config: NodeConfig | ClientConfig) -> ProcessKeys | None:
 def read_secrets(file: Path) -> tuple[Secret, ...]:
     """The secrets of a file, one a line. Raises ``ConfigError``."""
     text = _text_of("secret_file", file, private=True)
-    found: list[Secret] = []
+    secrets: list[Secret] = []
     for number, line in enumerate(text.splitlines(), 1):
         # Strip a leading ``NAME=`` or ``export NAME=``, as in a file of environment variables.
         word = re.sub(r"^\s*(export\s+)?\w+\s*=", "", line.partition("#")[0])
         try:
-            found += secrets_in(word)
+            secrets += secrets_in(word)
         except ValueError as error:
             raise ConfigError(f"secret_file {file}, line {number} {error}") from None
-    if not 0 < len(found) <= SECRETS_MAX:
+    if not 0 < len(secrets) <= SECRETS_MAX:
         raise ConfigError(
-            f"secret_file {file} has {len(found)} secrets, but must have 1 to {SECRETS_MAX}: "
+            f"secret_file {file} has {len(secrets)} secrets, but must have 1 to {SECRETS_MAX}: "
             "write the output of 'python -m dynamokv keygen' into the file"
         )
-    return tuple(dict.fromkeys(found))
+    return tuple(dict.fromkeys(secrets))
 
 
 def _text_of(setting: str, file: Path, *, private: bool = False) -> str:

@@ -48,6 +48,10 @@ class StopPolicy(BeforeClose, Protocol):
 class MemberRuntime(Runtime):
     """A running member. A part that needs the runtime itself is passed as a function of it.
 
+    ``core`` is the protocol, which does no I/O. The base class has the ``executor``, which passes
+    events to the core and carries out the *effects* that the core returns. Messages and writes are
+    only queued until ``flush``.
+
     Args:
         committer: writes to the store, on a thread of its own.
         read_pool: the threads that read rows from the disk.

@@ -211,13 +211,13 @@ class RateLimits:
         if self._each_client is None or peer == e.LOCAL:
             return None
         client = self._client_of(peer)
-        found = self._clients.get(client)
-        if found is None:
-            found = self._clients[client] = Allowance(self._each_client, now)
+        allowance = self._clients.get(client)
+        if allowance is None:
+            allowance = self._clients[client] = Allowance(self._each_client, now)
             if len(self._clients) > CLIENTS_MAX:
                 self._clients.popitem(last=False)
         self._clients.move_to_end(client)
-        return found
+        return allowance
 
     def _limited_buckets(self, names: Sequence[bytes]) -> dict[bytes, int]:
         """The limited buckets of these names, and how many names each has."""

@@ -1,4 +1,4 @@
-"""Periodic DNS look-ups of the seeds: they report to the core which processes are behind a name.
+"""Periodic DNS look-ups of the seeds: they tell the protocol core the processes behind a name.
 
 A *seed* is a configured address at which a process looks for its ring. Its name may be *shared*: a
 service of Kubernetes has one name, and an address for each process. That address changes when the
@@ -48,7 +48,7 @@ class SeedLookUps:
         self._state = state
         self._names = names
         self._report = report
-        self._is_only = is_only_seed(state)
+        self._is_only = is_only_seed(state)  # the case of the last rule above
         seeds = [seed for seed in state.settings.seeds if not literal(split_address(seed)[0])]
         # By seed, the addresses that the core knows for it. For a seed that is not shared, that is
         # just the seed itself.
@@ -79,11 +79,11 @@ class SeedLookUps:
 
     def _update(self, seed: str) -> None:
         self._asked.discard(seed)
-        found = processes(seed, self._names.known.get(split_address(seed)[0], ()))
-        is_shared = self._is_only or len(found) > 1 or self._reported[seed] != (seed,)
-        if found and is_shared and found != self._reported[seed]:
-            self._reported[seed] = found
-            self._report(SeedResolved(seed, found))
+        addresses = processes(seed, self._names.known.get(split_address(seed)[0], ()))
+        is_shared = self._is_only or len(addresses) > 1 or self._reported[seed] != (seed,)
+        if addresses and is_shared and addresses != self._reported[seed]:
+            self._reported[seed] = addresses
+            self._report(SeedResolved(seed, addresses))
 
 
 def processes(seed: str, numbers: tuple[str, ...]) -> tuple[str, ...]:
@@ -91,5 +91,5 @@ def processes(seed: str, numbers: tuple[str, ...]) -> tuple[str, ...]:
     port = split_address(seed)[1]
     ipv4 = [f"{ip}:{port}" for ip in numbers if ":" not in ip]
     ipv6 = [f"[{ip}]:{port}" for ip in numbers if ":" in ip]
-    found = max(ipv4, ipv6, key=len)
-    return tuple(sorted(map(spelled, found)))[: limits.MEMBERS_MAX]
+    addresses = max(ipv4, ipv6, key=len)
+    return tuple(sorted(map(spelled, addresses)))[: limits.MEMBERS_MAX]

@@ -1,7 +1,8 @@
 """Makes the memory of a member's read table, and the two files by which its workers read it.
 
 The *read table* has the values that may be read without a call, while the member's read leases
-last. A *run* is one start of the member.
+last. A *run* is one start of the member. A *shared* member serves all processes of its host, which
+are its *workers*.
 
 The table of a shared member is in an anonymous file, which is never written to a disk. It outlives
 a member that is killed, and workers go on reading it until its leases end. If the next run

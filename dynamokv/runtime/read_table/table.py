@@ -86,7 +86,7 @@ _LINE_BYTES: Final = 64
 _SPARE_BYTES: Final = 1 << 15
 """The least memory that works as a table."""
 
-_GATE: Final = Struct("=dqQII")
+_GATE: Final = Struct("=dqQII")  # the fields of the gate, without its checksum
 _GATE_BYTES: Final = _GATE.size + 8
 _WORD: Final = Struct("=Q")
 _TIME: Final = Struct("=d")
@@ -184,6 +184,7 @@ class ReadTable(TableReader):
 
     def __init__(self, memory: mmap, run: bytes = b"") -> None:
         super().__init__(memory)
+        # Where the log begins, and where its newest entry ends.
         self._log_at = self._end = self._index_at + self._buckets * _BUCKET_BYTES
         self._entry_bytes_max = len(memory) // ENTRY_SHARE
         self._counters = _words(memory, _COUNTERS_AT, COUNTERS)
@@ -192,7 +193,7 @@ class ReadTable(TableReader):
         self._seed = int.from_bytes(os.urandom(7))
         self._until = -inf, 0  # as in ``open_until``
         self.is_limited = False
-        self._slots = 0
+        self._slots = 0  # in how many slots of the uses readers note their reads; 0 for none
         memory[_RUN_AT : _RUN_AT + len(run)] = run
 
     def reader(self) -> TableReader:
@@ -243,6 +244,7 @@ class ReadTable(TableReader):
         return True
 
     def clear(self) -> None:
+        """Drop all copies: under a new seed, no name has the tag of an existing slot."""
         self._seed += 1
         self._end = self._log_at
         self._write_gate()
@@ -261,9 +263,9 @@ class ReadTable(TableReader):
         """The time of the last read of a name, with a count of its reads in the low bits. This
         resets the count."""
         use = slot_of(name, self._slots or 1)
-        if (stamp := self._uses[use]) & COUNT_MASK:
-            self._uses[use] = stamp & ~COUNT_MASK
-        return stamp
+        if (time_and_count := self._uses[use]) & COUNT_MASK:
+            self._uses[use] = time_and_count & ~COUNT_MASK
+        return time_and_count
 
     def set_limited(self, *, is_limited: bool) -> None:
         """Tell the readers whether the member has a rate limit for their calls."""

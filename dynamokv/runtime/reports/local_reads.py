@@ -2,6 +2,8 @@
 
 A read is *local* if it sends no message to another host. ``local_reads`` is about the callers of
 one member and its workers, or of one client. ``read_leases`` is always about a member.
+*Workers* are the processes of a host that share its member. The figures come from the ``core``, the
+state machine that runs the protocol in a process.
 
 An owner of a key reads it locally as the *holder* of read leases from the other owners, once its
 copy is *settled*: known to have missed no write. Any other process does so as a *borrower*, under a

@@ -2,7 +2,8 @@
 replication lag, queues and counters.
 
 The simulated ring of ``dynamokv.testing`` calls ``metrics_of`` too, so that its members report the
-same names as real ones.
+same names as real ones. So ``metrics_of`` reads only the ``core``, the member's protocol, and is
+given the figures that ``node_metrics`` takes from a real process's disk, sockets and event loop.
 
 ``document`` encodes a member's status and metrics as the reply to a ``StatusRequest``.
 """

@@ -1,4 +1,8 @@
-"""The regions of a ring as plain data, ready for JSON: ``regions`` of the status and metrics."""
+"""The regions of a ring as plain data, ready for JSON: ``regions`` of the status and metrics.
+
+A *region* is a group of members at one site, with copies of its own. An operator sees here how many
+of its members are up, whether it is cut off from this member, and how far its copies may lag.
+"""
 
 from __future__ import annotations
 
@@ -15,11 +19,11 @@ if TYPE_CHECKING:
 def regions(core: MemberNode) -> dict[str, StatusOfRegion]:
     """Each region by its name, as this member sees it. Empty in a ring without regions."""
     state = core.state
-    found = dict[str, StatusOfRegion]()
+    by_name = dict[str, StatusOfRegion]()
     for region in region_healths(state):
         trips = [state.round_trip(peer) for peer in region.up - {state.node_id}]
         # ``region_fault`` returns a problem and its cure, which are both empty if all is well.
-        found[region.name] = {
+        by_name[region.name] = {
             "stage": region.stage.value,
             "members": len(region.members),
             "up": len(region.up),
@@ -30,7 +34,7 @@ def regions(core: MemberNode) -> dict[str, StatusOfRegion]:
                 filter(None, region_fault(state.ring.record, region, state.contact))
             ),
         }
-    return found
+    return by_name
 
 
 def _lag(core: MemberNode, region: RegionHealth) -> float:

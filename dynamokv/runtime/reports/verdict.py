@@ -1,6 +1,10 @@
 """The verdict on a ring's health, for the command line, the status page and the metrics.
 
-It reads nothing but a status, so that a client can use it without importing a member.
+A ring is *degraded* if a member is out of order, or keys have fewer copies than they should. A
+member is *in doubt* while its store may have lost writes.
+
+This module reads nothing but a status, the result of a member's ``status()``, so that a client can
+use it without importing a member.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Support for Celery: notices that its worker begins to shut down.
 
 At a warm shutdown, the worker first waits for its running tasks, so its exit may come much later.
+Its member may have to give its data to the other members, and should not wait for the exit to
+begin. So ``watch`` connects to Celery's signal, and the member polls ``is_ending``.
 """
 
 from __future__ import annotations

@@ -15,5 +15,7 @@ class Hypercorn(PreForkServer):
     stops_to_reload = True
 
     def is_stopping(self) -> bool | None:
+        """Whether hypercorn ends all its workers; None if that is not known. The event is a keyword
+        argument of the ``multiprocessing`` process in which this worker runs."""
         event = getattr(spawned_process(), "_kwargs", {}).get("shutdown_event")
         return None if event is None else bool(event.is_set())

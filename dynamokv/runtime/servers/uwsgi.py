@@ -45,6 +45,7 @@ STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM) if IS_POSI
 _importer: Final = forks.origin()
 """The process that has imported this module. In a forked child, ``origin`` returns another."""
 
+# The actions of ``when_loaded`` and ``in_workers``. Closing a stack runs its actions.
 _when_loaded: Final = ExitStack()
 _in_workers: Final = ExitStack()
 
@@ -116,7 +117,9 @@ def _seems_to_stop(server: Any) -> bool:
         return False
     if not (master := server.masterpid()):
         return True
-    if (server.worker_id(), b"cheap") in [(it["id"], it["status"]) for it in server.workers()]:
+    if (server.worker_id(), b"cheap") in [
+        (worker["id"], worker["status"]) for worker in server.workers()
+    ]:
         return False
     # ``handles``: the main thread of that process blocks one of the signals, as in its handler.
     return handles("self", signal.SIGINT) or handles(master, *STOP_SIGNALS)
@@ -158,6 +161,8 @@ def _try(action: Callable[[], object]) -> None:
 
 
 def _await_end_of_loading() -> None:
+    """Arrange for ``_trace_outermost`` to run when the loading ends. This function does not
+    wait."""
     _set_hook()
     if threading.current_thread() is not threading.main_thread():
         return

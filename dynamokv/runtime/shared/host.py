@@ -70,6 +70,7 @@ class Host:
         # When a member that has handed over starts again, if its host has not stopped by then.
         self._returns_at: float | None = None
         self._wake = asyncio.Event()
+        # The tasks that poll, that close the member, and that repeat a hand-over after a takeover.
         self._task: asyncio.Task[None] | None = None
         self._ending: asyncio.Task[None] | None = None
         self._stepping_aside: asyncio.Task[bool] | None = None

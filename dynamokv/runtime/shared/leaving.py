@@ -39,7 +39,8 @@ from dynamokv.runtime.shutdown.leaving import MemberStop, application_ends
 
 
 class MemberLink(Protocol):
-    """What the exit needs of ``WorkerRuntime``."""
+    """What the exit needs of ``WorkerRuntime``, this process's connection to the shared member.
+    ``catch_up`` fetches the latest topology, and ``drain`` asks the member to hand over."""
 
     async def catch_up(self, *, waits: bool = True) -> None: ...
     def needs_hand_over(self, *, permanently: bool) -> bool: ...

@@ -1,8 +1,10 @@
-"""A worker's connections for direct calls (``unix_stream``).
+"""A worker's connections for direct calls (``unix_stream``). A *worker* is a process that uses the
+one member which its host shares.
 
 In a *direct call*, the calling thread itself sends its request to the shared member over a Unix
 socket, and bypasses the event loop. A new connection is used only after the member's *greeting*,
-the message that it sends when it accepts one, and after both have named their feature levels.
+the message that it sends when it accepts one, and after both have named their *feature levels*:
+the numbers that say which messages each of them can read.
 
 Rules:
     - A connection closes when its last reference is dropped. So clearing the list ``_idle`` closes
@@ -138,6 +140,9 @@ class UnixPool:
                 return NO_REPLY
 
     def _on_greeting(self, stream: UnixStream) -> None:
+        """A message has arrived on the connection that is being opened. The first is the greeting.
+        If the member can read ``Features``, this worker answers with its own, and waits for the
+        member's. The connection is then ready for calls."""
         with suppress(OSError, ValueError):
             greeting = stream.receive()
             if greeting is None:

@@ -1,7 +1,8 @@
 """The settings of a shared member, and how those of a process that uses it differ.
 
-Only the settings of the process that runs the member have an effect, so the other processes log how
-theirs differ.
+A *shared* member serves all processes of a host, and one of those processes runs it. Each process
+has its own settings, but only those of the process that runs the member have an effect. So the
+member sends its settings as texts (``described``), and the other processes log how theirs differ.
 
 Rules:
     - A difference only causes a warning. If it were an error, a rolling restart could never change

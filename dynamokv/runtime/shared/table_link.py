@@ -1,5 +1,5 @@
 """Gives a worker its member's read table: the shared memory in which it finds values without a
-call.
+call. A *worker* is a process that uses the one member which its host shares.
 
 The member sends a greeting on each new connection to its socket for direct calls, and attaches two
 file descriptors: those of the table, and of the *stamp*, which shows whether that table is still
@@ -106,10 +106,10 @@ class TableLink:
         if files is None:
             return
         memory, stamp = files
-        theirs = shown_clock(memory)  # the member has written it just before its greeting
-        if asked <= theirs <= monotonic():
-            self._on_table(TableReader(memory, stamp, theirs - asked))
-            if theirs - asked > LAG_SECONDS_MAX:
+        members_time = shown_clock(memory)  # the member has written it just before its greeting
+        if asked <= members_time <= monotonic():
+            self._on_table(TableReader(memory, stamp, members_time - asked))
+            if members_time - asked > LAG_SECONDS_MAX:
                 self._try_later()
         elif self._backoff.pause < PAUSE_SECONDS_MAX:
             # The member may just have been writing its clock for another worker.

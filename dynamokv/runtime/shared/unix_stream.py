@@ -1,4 +1,5 @@
 """The connection of a direct call: a plain Unix socket between a worker and the shared member.
+A *worker* is a process that uses the one member which its host shares.
 
 In a *direct call*, a thread of a worker sends its request itself, and waits for the reply. That
 saves the switches to the event loop's thread and to ZeroMQ's, and back.

@@ -1,7 +1,8 @@
 """The runtime of a worker: a process that sends its calls to the member that its host shares.
 
 A handle with ``shared`` calls ``open_shared``. The worker's ``Host`` runs the member in this
-process whenever no other process does.
+process whenever no other process does. The worker's own protocol *core* stores nothing: it sends
+calls to the member, and sees them through when another process takes the member over.
 
 A single blocking call is *direct*: it bypasses the worker's protocol core. In the process that runs
 the member, the call goes to the member on the event loop. In other processes it uses a connection
@@ -82,7 +83,8 @@ REQUEST_BYTES_MAX: Final = 64 * limits.KiB
 """A larger request might not fit into the buffer of a connection at once."""
 
 LOCAL: Final = -1
-"""The ticket of a call that has gone straight to the member in this process, past the core."""
+"""The *ticket*, or number, of a call that has gone straight to the member in this process, past the
+core."""
 
 
 @dataclass(slots=True)
@@ -268,8 +270,8 @@ class WorkerRuntime(DirectRuntime):
         self._refresh_soon()
         if not self.document:
             raise Unavailable(1, 0, (), "this host's member has not reported its status yet")
-        found: dict[str, Any] = self.document[part]
-        return found
+        report: dict[str, Any] = self.document[part]
+        return report
 
     def keep_reports_current(self) -> None:
         """Refresh from now on, so that ``last_report`` is recent also after an idle time."""
@@ -508,7 +510,7 @@ async def _until_at_fixed_address(worker: WorkerRuntime, timeout: float) -> None
 def _warn_of_differences(directory: SharedDirectory, worker: WorkerRuntime) -> None:
     config = directory.config
     running = worker.document.get("settings", {})  # absent if the member has not answered
-    if found := differences(config, running):
+    if differing := differences(config, running):
         cure = (
             "The member's settings apply, except that each process uses its own serializer"
             if directory.attaches
@@ -520,6 +522,6 @@ def _warn_of_differences(directory: SharedDirectory, worker: WorkerRuntime) -> N
         log.warning(
             "the shared member %s runs with other settings than those of this process: %s. %s",
             directory,
-            "; ".join(found),
+            "; ".join(differing),
             cure,
         )

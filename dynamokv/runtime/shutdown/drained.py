@@ -32,7 +32,8 @@ GRACE_PERIODS: Final = 2
 
 
 class DrainMark:
-    """A file in the member's directory, which holds the id of the application."""
+    """A file in the member's directory, which holds the id of the application: an id that a
+    server's master shares with its workers. The mark is valid for ``seconds`` after ``renew``."""
 
     def __init__(self, folder: Path, application: str, grace_period: float) -> None:
         self._path = folder / DRAINED

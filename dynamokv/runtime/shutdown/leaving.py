@@ -98,6 +98,9 @@ def unshared_stop(member: MemberRuntime, config: NodeConfig) -> MemberStop | Non
 class MemberStop:
     """Decides whether and when one run of a member hands over.
 
+    A *run* is one start of the member. Its ``core`` is the protocol, and ``core.life`` is the part
+    that joins and leaves the ring.
+
     The member's ``startup`` is ``done`` once its core is ready or has failed, and ``over`` once its
     start has returned. ``stopping.note_begin`` lets the close exceed its time limit. ``is_guess``
     says whether the application may go on after all; if so, the hand-over is given up sooner.
@@ -179,12 +182,12 @@ class MemberStop:
 
     def _poll(self) -> None:
         self._polled_at = monotonic()
-        is_drained = self._request.acknowledge()  # whether the command waits for a result
-        if is_drained:
+        is_drain_asked = self._request.acknowledge()  # whether the command waits for a result
+        if is_drain_asked:
             self._on_drain()
         if self._is_closing or (self._task is not None and not self._task.done()):
             return
-        if is_drained:
+        if is_drain_asked:
             self._task = asyncio.create_task(self._drain())
         elif is_stop_due(self._program):
             self._task = asyncio.create_task(self._at_shutdown())

@@ -1,4 +1,8 @@
-"""Access to a member without a secret: who may connect, and what the log says if anyone may."""
+"""Access to a member without a secret: who may connect, and what the log says if anyone may.
+
+Without a secret, whoever can connect to a member can read and write all data. So such a member is
+*private*, unless ``insecure=True`` is set: it admits only a few users of its own machine.
+"""
 
 from __future__ import annotations
 

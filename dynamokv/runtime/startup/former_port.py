@@ -1,7 +1,8 @@
 """Port reuse: a member with port 0 listens at its recorded port again, if that is free.
 
-The ring records a new address only with a majority of its voters. If all members took new ports at
-a restart, their ring could not start one member at a time.
+Port 0 means any free port, so each start would give the member a new address. But the ring records
+a new address only with a majority of its voters, the members that decide on membership. If all
+members took new ports at a restart, their ring could not start one member at a time.
 
 Rules:
     - A copy of the directory takes a new port. At the port of a stopped original, the ring would

@@ -1,6 +1,10 @@
 """Self-replacement: a member whose data directory was deleted or moved joins again with an empty
 one, as its own replacement, and copies its share from its peers.
 
+The member's writes to its open files would still succeed, but no later start would find them. So a
+``DirectoryGuard`` stops the writes once it sees the loss. ``DirectoryWatch`` then has the member
+closed, and a new one opened in the same process: the *successor*.
+
 Rules:
     - A member with the only copy of a partition stays, and refuses writes. An empty successor
       would answer that its keys do not exist, although the directory may only have moved.
@@ -71,11 +75,11 @@ class DirectoryWatch:
         # The probe sets ``guard.loss`` if the directory is gone. It runs on the commit thread,
         # because the disk may hang. A loss is handled one call after it was seen, so that the
         # command that deletes the directory can finish.
-        is_due = self._was_lost
+        is_replacement_due = self._was_lost
         self._was_lost = bool(self._guard.loss)
         runtime.committer.probe(self._guard.probe)
         if (
-            not is_due
+            not is_replacement_due
             or runtime.closed
             or runtime.needs_successor.done()
             or not runtime.startup.over

@@ -1,5 +1,9 @@
 """A member's memory budget: its data and its buffers, fitted to the limit of its container.
 
+The default sizes are made for a gigabyte of memory, and the kernel kills a process that exceeds its
+container's limit. So a start asks ``store_bound`` how large the store may grow, and
+``memory_budget`` for the sizes of the buffers.
+
 Rules:
     - Data in memory gets half of the limit, unless a setting below the limit bounds it. The rest is
       for the application, Python and the requests in flight. Without a bound the kernel would kill

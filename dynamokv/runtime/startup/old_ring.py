@@ -57,6 +57,8 @@ async def check_engine(config: NodeConfig, known: Remembered) -> None:
 
 
 async def _ask(config: NodeConfig, peers: Sequence[str]) -> None:
+    """Connect to these members as a client, which raises ``JoinRefused`` if their ring is too
+    old."""
     if peers:
         asking = client_of(config, also=peers)
         # These errors say that no member of this ring runs.

@@ -52,6 +52,7 @@ from dynamokv.wire.messages.introductions import newcomer
 from dynamokv.wire.status import Status
 
 REFUSED: Final = "REFUSED"
+"""The file in the data directory that notes a refusal, with its cluster and address."""
 
 ANSWER_SECONDS: Final = 2.0
 """A member on this host answers within this time."""

@@ -73,8 +73,8 @@ async def find(
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_UP_SECONDS if known else None):
                         resolved = await _resolved(config.seeds, names)
-                if found := choose(resolved, port, known):
-                    return found
+                if own := choose(resolved, port, known):
+                    return own
                 await real_time.sleep(seeds.SEEKING_SECONDS)
     except TimeoutError:
         raise JoinTimeout(
@@ -87,7 +87,7 @@ async def find(
 
 async def _resolved(given: Sequence[str], names: HostNames) -> dict[str, tuple[str, ...]]:
     numbers = await asyncio.gather(*(names.find(split_address(seed)[0]) for seed in given))
-    return {seed: seeds.processes(seed, found) for seed, found in zip(given, numbers, strict=True)}
+    return {seed: seeds.processes(seed, ips) for seed, ips in zip(given, numbers, strict=True)}
 
 
 def choose(
@@ -96,18 +96,18 @@ def choose(
     """The address of this member, given the IP addresses and ports that each seed stands for. None
     if there is none yet. ``port`` is the port to use if this member is no seed; with 0, it uses the
     port of the seeds."""
-    everyone = sorted({address for found in resolved.values() for address in found})
-    own = [address for address in everyone if _is_own(address)]
+    seed_addresses = sorted({address for of_seed in resolved.values() for address in of_seed})
+    own = [address for address in seed_addresses if _is_own(address)]
     # All seeds are on this machine, and one runs already: this is a further member.
-    if not port and own == everyone and any(map(is_in_use, own)):
+    if not port and own == seed_addresses and any(map(is_in_use, own)):
         return OwnAddress(FREE_PORT)
     # A seed is this host's own name, but resolves to a loopback address.
-    for seed, found in resolved.items():
-        if found and all(map(_is_loopback, found)) and _is_this_host(seed):
+    for seed, of_seed in resolved.items():
+        if of_seed and all(map(_is_loopback, of_seed)) and _is_this_host(seed):
             return OwnAddress(f"0.0.0.0:{split_address(seed)[1]}", advertise=seed)
     # A seed is an address of this machine. Loopback ones count only if there is no other seed.
-    remote = [address for address in everyone if not _is_loopback(address)]
-    if own := [address for address in own if address in (remote or everyone)]:
+    remote = [address for address in seed_addresses if not _is_loopback(address)]
+    if own := [address for address in own if address in (remote or seed_addresses)]:
         return _only(own, "are seeds")
     ports = {port} if port else {split_address(seed)[1] for seed in resolved}
     # This member is no seed. If some seed does not resolve, the member takes the address that it
@@ -168,7 +168,7 @@ def is_in_use(address: str) -> bool:
 
 def _sources(targets: Iterable[str], port: int) -> set[str]:
     """The addresses from which this machine reaches these targets, with this port."""
-    found = set[str]()
+    sources = set[str]()
     for host, target_port in map(split_address, targets):
         try:
             with _socket_for(host, socket.SOCK_DGRAM) as probe:
@@ -176,8 +176,8 @@ def _sources(targets: Iterable[str], port: int) -> set[str]:
                 source = probe.getsockname()[0]
         except OSError:
             continue
-        found.add(join_address(source, port))
-    return found
+        sources.add(join_address(source, port))
+    return sources
 
 
 def _socket_for(host: str, kind: int) -> socket.socket:

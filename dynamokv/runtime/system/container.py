@@ -37,17 +37,17 @@ class _Mount(NamedTuple):
 
 def memory_limit() -> int | None:
     """The limit in bytes; None if there is none."""
-    found: list[int] = []
+    limits: list[int] = []
     for line in _text(PROC / "cgroup").splitlines():
         # A line is "id:controllers:group". In version 2, it names no controllers.
         controllers, _, group = line.partition(":")[2].partition(":")
         if not controllers:
-            found += _limits(group, "cgroup2", "memory.max")
+            limits += _limits(group, "cgroup2", "memory.max")
         elif "memory" in controllers.split(","):
-            found += _limits(group, "cgroup", "memory.limit_in_bytes")
+            limits += _limits(group, "cgroup", "memory.limit_in_bytes")
             # This also has the limits of the groups above, which a container cannot see.
-            found += _limits(group, "cgroup", "memory.stat", "hierarchical_memory_limit ")
-    return min((limit for limit in found if 0 < limit < UNLIMITED_BYTES), default=None)
+            limits += _limits(group, "cgroup", "memory.stat", "hierarchical_memory_limit ")
+    return min((limit for limit in limits if 0 < limit < UNLIMITED_BYTES), default=None)
 
 
 def is_in_memory(directory: Path) -> bool:

@@ -1,5 +1,6 @@
 """Stops the writes to a store whose directory was deleted, emptied, moved, or hidden by a mount.
-Writes to its open files would still succeed, but the next start would not find them.
+Writes to its open files would still succeed, but the next start would not find them. So the
+commit queue calls ``check`` before each batch of writes, and refuses the batch after a ``loss``.
 
 Rules:
     - The directory is lost if a path of the store leads to no file, or to another one than before.
@@ -33,8 +34,8 @@ _GONE: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 
 
 def _inode(path: Path) -> object:
-    found = path.stat()
-    return found.st_dev, found.st_ino
+    file_stat = path.stat()
+    return file_stat.st_dev, file_stat.st_ino
 
 
 class DirectoryGuard:
@@ -62,7 +63,7 @@ class DirectoryGuard:
         self._clock = clock
         self._identify = identify
         self._built_in = engine if isinstance(engine, LSMEngine) else None
-        self._known: dict[Path, object] = {}
+        self._known: dict[Path, object] = {}  # by path, what ``identify`` has first returned
         self._trusted_until = -inf
         if self._built_in is None:
             # The files of a custom engine come and go. So watch what stays: the directory, the file
@@ -108,10 +109,10 @@ class DirectoryGuard:
 
     def _is_lost(self, path: Path) -> bool:
         try:
-            found = self._identify(path)
+            identity = self._identify(path)
         except OSError as error:
             return error.errno in _GONE
-        return found is None or self._known.setdefault(path, found) != found
+        return identity is None or self._known.setdefault(path, identity) != identity
 
     def _fence(self) -> None:
         self.loss = (

@@ -2,7 +2,8 @@
 clock counts on from the last possible one.
 
 A hybrid logical clock never goes back, so one reading of a wrong date would stay in the store: in
-versions, clock ceilings, collection horizons and ballots. The core never sees such a reading.
+versions, clock ceilings, collection horizons and ballots. So the protocol core reads this clock,
+and never sees such a reading.
 
 Rules:
     - A time is impossible if a timestamp cannot hold it.
@@ -68,6 +69,7 @@ class MemberClock(SystemClock):
         state.health.watch_clock(self.why_impossible)
 
     def wall_ms(self) -> int:
+        """The system's time if it is possible, and otherwise the time of the holdover."""
         now_ms = time_ns() // 1_000_000
         checked_ms, checked_at = self._checked
         if 0 <= now_ms - checked_ms < TRUSTED_MS or not self._accept(now_ms):

@@ -41,7 +41,7 @@ async def in_thread[T](
                 loop.call_soon_threadsafe(abandoned_done.set)
 
     def settle(result: T | None, error: BaseException | None) -> None:
-        if done.done():
+        if done.done():  # the caller was cancelled
             if error is None:
                 _start("dynamokv-abandoned", lambda: clean_up(result))  # type: ignore[arg-type]
             else:

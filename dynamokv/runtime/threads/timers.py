@@ -120,6 +120,8 @@ class Background:
         self._timers.clear()
 
     def _arm(self, name: str, job: Callable[[], None], rest: float) -> None:
+        """Schedule the next run. Unless the job is exact, that is at the first multiple of its
+        interval after ``rest`` seconds."""
         now = self.loop.time()
         seconds = self.intervals[name]
         due = now + seconds if name in self._exact else next_beat(now + rest, seconds)

@@ -1,8 +1,9 @@
 """The line in which a member's messages wait: for the disk, for memory, or for room in the store.
 
-The core handles one message at a time, and must not block. But a message cannot just be put aside
-until later either. If ``put(k, 1)`` waits for room in the store and ``put(k, 2)`` does not, the key
-ends up with 1. So all waiting messages are in one line, which keeps their order.
+The protocol *core* handles one message at a time, and must not block. The *executor* passes it the
+messages, and carries out the effects that it returns. A message that cannot be served yet cannot
+just be put aside until later. If ``put(k, 1)`` waits for room in the store and ``put(k, 2)`` does
+not, the key ends up with 1. So all waiting messages are in one line, which keeps their order.
 
 Each reason to wait is a ``WaitCondition``, which only says whether a message may go. The line owns
 order, timeouts and cancellation. To the core, a message that has waited looks as if it had spent

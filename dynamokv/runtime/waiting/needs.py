@@ -18,6 +18,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import blocks, marks, read_leases, regions, rounds
 from dynamokv.wire.schema import Trait, having, is_write
 
+# ``having`` returns the types of messages that have a trait: here, a field ``names`` or ``keys``.
 _BY_NAMES: Final = having(Trait.BY_NAMES) - {m.Publish}
 _BY_KEYS: Final = having(Trait.BY_KEYS)
 _READS: Final = frozenset({m.GetRequest, m.ListRange, m.Fetch, m.FetchRange, m.FetchHints})

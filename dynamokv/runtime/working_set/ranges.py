@@ -77,6 +77,7 @@ class _FetchedRange:
         return self.start <= start < self.end
 
     def between(self, start: bytes, end: bytes) -> list[Row]:
+        """The fetched rows in this range, with all later writes, in the order of the scan."""
         assert self.rows is not None
         if self.written:
             self.rows = sorted((dict(self.rows) | self.written).items())
@@ -114,7 +115,7 @@ class FetchedRanges:
         fetch begins. ``rows`` is the store's scan, if it is open already."""
         is_reverse = kind == "reverse walk"
         while start < end:
-            if (known := self._find(kind, start, end)) is None:
+            if (fetched_range := self._find(kind, start, end)) is None:
                 row = None
                 try:
                     for row in without_waiting(rows or scan(start, end)):
@@ -127,16 +128,16 @@ class FetchedRanges:
                     return
                 if start >= end:
                     return
-                known = self._find(kind, start, end) or self._fetch(kind, scan, start, end)
-            if known.error is not None:
-                raise copy(known.error)
-            if known.rows is None:
+                fetched_range = self._find(kind, start, end) or self._fetch(kind, scan, start, end)
+            if fetched_range.error is not None:
+                raise copy(fetched_range.error)
+            if fetched_range.rows is None:
                 if not self._may_wait():
-                    raise WouldBlock(known.fetch)
+                    raise WouldBlock(fetched_range.fetch)
                 yield from scan(start, end)
                 return
-            yield from known.between(start, end)
-            start, end = (start, known.start) if is_reverse else (known.end, end)
+            yield from fetched_range.between(start, end)
+            start, end = (start, fetched_range.start) if is_reverse else (fetched_range.end, end)
             rows = None
 
     def _find(self, kind: ScanKind, start: bytes, end: bytes) -> _FetchedRange | None:
@@ -218,9 +219,9 @@ class SnapshotScan:
         self._fetches = fetches
         self._second = second
         self._first: Iterator[Row] | None = without_waiting(first)
-        self._to_skip = 0
-        self._rows: deque[Row] = deque()
-        self._arriving: list[Row] = []
+        self._to_skip = 0  # the rows that the first scan has given, and the second will repeat
+        self._rows: deque[Row] = deque()  # fetched, and ready to be returned
+        self._arriving: list[Row] = []  # filled by the thread of the present fetch
         self._fetch: DiskFetch | None = None
 
     def __iter__(self) -> SnapshotScan:

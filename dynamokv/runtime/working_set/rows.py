@@ -277,23 +277,23 @@ class DiskWorkingSet:
         def finish() -> None:
             if self.added_bytes > self.added_bytes_max:
                 self.trim()
-            self.extra_reads -= len(rows.found) + rows.misses
+            self.extra_reads -= len(row_fetch.found) + row_fetch.misses
             for key in keys:
                 if self._fetching.get(key) is fetch:
                     del self._fetching[key]
-                    if key in rows.found:
-                        self._keep(key, rows.found[key], head)
+                    if key in row_fetch.found:
+                        self._keep(key, row_fetch.found[key], head)
 
         if fetch := self.fetches.add(finish):
             self._fetching.update(dict.fromkeys(keys, fetch))
             fetch.is_batch = len(keys) > 1
-            rows = RowFetch(self.fetches, fetch, self._head if head else self._get)
+            row_fetch = RowFetch(self.fetches, fetch, self._head if head else self._get)
             # ``poll`` repeats the look-ups on the loop, because a miss usually starts the read in
             # the kernel. ``wait`` leaves them to threads at once.
             if missed or fetch.is_batch:
-                rows.poll(keys, missed)
+                row_fetch.poll(keys, missed)
             else:
-                rows.wait(keys)
+                row_fetch.wait(keys)
         return fetch
 
     def _keep(self, key: bytes, row: bytes | Exception | None, head: bool) -> None:
@@ -398,14 +398,14 @@ class DiskWorkingSet:
             key: fetch for key, fetch in self._fetching.items() if not is_changed(key)
         }
         keys = {*filter(is_changed, chain(self._rows, self._heads, self._errors, self._own))}
-        found: dict[bytes, Any] = {}
+        read_again: dict[bytes, Any] = {}
 
         def read(keys: list[bytes]) -> None:
-            found.update({key: outcome_of(self._get, key) for key in keys})
+            read_again.update({key: outcome_of(self._get, key) for key in keys})
 
-        while missing := keys.union(filter(is_changed, staged())).difference(found):
+        while missing := keys.union(filter(is_changed, staged())).difference(read_again):
             yield partial(read, sorted(missing))
-        for key, row in found.items():
+        for key, row in read_again.items():
             for entries in (self._rows, self._heads, self._errors):
                 entries.pop(key, None)
             self._keep(key, row, head=False)
