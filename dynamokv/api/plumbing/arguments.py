@@ -19,7 +19,7 @@ def pairs_of(items: Any) -> dict[Any, Any]:
     try:
         items = iter(items)
     except TypeError as error:
-        raise_interrupt(error)
+        raise_interrupt(error)  # an error that a signal handler has raised stays what it is
         raise UsageError(f"{_TAKES}: {error}") from error
     pairs = {}
     for item in items:

@@ -6,6 +6,13 @@ it alone, with the same idempotency token. ``ask`` then waits for a transaction 
 key, loads the bucket's indexes, or raises. A write to a bucket with indexes is a transaction, which
 no ``AtomicBatch`` can carry, so each such write goes through ``ask`` from its start. Within a
 transaction, the batch goes to ``scope.intercept`` and not to the ring.
+
+The functions here are generators for a driver (``drivers.py``): they yield a request, and receive
+its reply. ``scope`` has the settings of the bucket, and a *name* is a key with its bucket's prefix.
+Each write has a ``PendingWrite``, its *link* to the earlier write of the same key that is still
+under way. The links keep the writes of a key in order, and each must be ended after its write.
+``ask`` takes a call over by its argument ``resumed``: the call's failure in the batch, if it has
+one, and its link.
 """
 
 from __future__ import annotations
@@ -56,7 +63,7 @@ def ask_all(
         ask: ``atomic_request.ask``, which is passed in because its module uses this one.
         seconds: the timeout. With None, the batch gets one default timeout for every
             ``CALLS_AT_ONCE`` keys, so that it has as much time as single calls would.
-        waits: as for ``ask``.
+        waits: if a transaction has locked a key, wait for it instead of failing.
         reserved: the ``PendingWrite`` of each key, if the caller has made them already.
     """
 
@@ -88,11 +95,11 @@ def ask_all(
         request = _batch_of(calls, action, tokens, scope.budget_of(timeout))
         outcomes = yield from _outcomes_of(request)
         # An answer may not have room for all values. The keys that it leaves out are read again.
-        while rest := [at for at, outcome in enumerate(outcomes) if not outcome]:
+        while left_out := [at for at, outcome in enumerate(outcomes) if not outcome]:
             until = now() + timeout if seconds is None else until
             budget_ms = max(1, round((until - now()) * 1000))
-            found = yield from _outcomes_of(_reads([names[at] for at in rest], budget_ms))
-            for at, outcome in zip(rest, found, strict=True):
+            found = yield from _outcomes_of(_reads([names[at] for at in left_out], budget_ms))
+            for at, outcome in zip(left_out, found, strict=True):
                 outcomes[at] = outcome
         # Decode the outcomes. Each call that has failed in the batch continues alone, in ``ask``.
         failed = {}

@@ -1,14 +1,16 @@
 """One request for an atomic key, with its retries and its idempotency token.
 
-``ask`` sends the request. A transaction *holds* (locks) its keys while it commits. What ``ask``
-does depends on the key, and on why the ring refuses:
+Every call of an atomic (linearizable) bucket goes through ``ask``. It is a generator, which yields
+the request and receives the reply. ``scope`` has the settings of the bucket. A transaction *holds*
+(locks) its keys while it commits. What ``ask`` does depends on the key, and on why the ring
+refuses:
 
     within a transaction            ``scope.intercept`` answers, and nothing is sent
     a write, if indexes are known   ``scope.indexed_write`` makes it a transaction
     a write with a ``request`` id   also a transaction, which stores a receipt for that id
     refused as ``INDEXED``          also a transaction: the bucket has indexes that were not known
     refused as ``HELD``             waits for the transaction that holds the key, and goes on
-    ``REGROUP`` or ``REPEAT``       sends it again, with the same token
+    ``REGROUP`` or ``REPEAT``       sends it again, with the same token, so it applies only once
 
 So no caller has to know of indexes.
 

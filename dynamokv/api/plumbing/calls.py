@@ -163,7 +163,9 @@ class Scope(NamedTuple):
     Attributes:
         evict: its writes are marked as values that the ring may evict.
         chose_resolver: the application has named its resolver, even if that is ``latest``.
-        kind: the kind of its keys; None for tools that take the stored keys of all kinds.
+        kind: whether its keys are ordinary ones, counters, or the *items* of an ordered bucket,
+            which are sorted under a partition key. None for tools that take stored keys of any
+            kind.
         key_bytes_max: the longest key, in bytes. It is lower for ordered items and counters, whose
             prefix takes up part of the limit.
         copies: the ``max_stale`` caches of all handles of the process, which must learn of each
@@ -178,8 +180,8 @@ class Scope(NamedTuple):
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
         catalogs: what the handle knows of stored indexes.
         pending: the handle's atomic writes that are under way.
-        indexed_write: makes an ``IndexedWrite``. It is passed in, because the module of that class
-            imports this module.
+        indexed_write: makes an ``IndexedWrite``, which runs an atomic write as a transaction. It is
+            passed in, because the module of that class imports this module.
     """
 
     prefix: bytes = row_keys.name_of(b"", b"")
@@ -433,6 +435,7 @@ def read_here(
 
 
 def value_in(scope: Scope, reply: m.GetDone | m.Failed, default: Any, key: Key) -> Any:
+    """The result of ``get``, from the reply to its request. Raises if the request has failed."""
     if type(reply) is not m.GetDone:
         assert type(reply) is m.Failed
         raise error_of(reply)
@@ -644,6 +647,7 @@ def _checked_sloppy(sloppy: bool, level: int) -> bool:
 
 
 def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[Receipt]:
+    """Write a value. This is ``put_request``, the wait for the reply, and ``receipt_in``."""
     scope = options.scope
     started = scope.clock.monotonic()
     request = put_request(options, key, value, context)

@@ -1,9 +1,10 @@
 """Runs many calls as one, so that their requests are sent together.
 
 A call is a generator. It yields a request, a list of requests, seconds to pause, ``IN_GROUPS``, or
-its wait for a turn at a key. It receives the replies to its requests. A driver (``drivers.py``)
-runs only one call at a time, so 100 calls would take 100 round trips. ``together`` is a single call
-that advances them all by one step, and yields their requests as one list.
+a wait for its *turn* in the queue of the callers that update one key. It receives the replies to
+its requests. A driver (``drivers.py``) runs only one call at a time, so 100 calls would take 100
+round trips. ``together`` is a single call that advances them all by one step, and yields their
+requests as one list.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ what it has to wait for, and receives the outcome:
 - a number of seconds, and sleeps;
 - a ``Wait``, such as ``Until``, and receives its result.
 
+A request is a named tuple. The *session* carries it to the member or client behind the
+application's handle. The *scheduler* is the event loop on which that member or client runs.
+
 Rules:
     - An exception that is raised during a wait is not thrown into the call, because the call's
       ``except`` clauses could take a cancellation or an interrupt for a failure of the ring. The

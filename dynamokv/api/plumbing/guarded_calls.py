@@ -5,6 +5,9 @@ function writes one of those keys directly, each run causes the next, and the wr
 until the timeout. So while the function runs, a ``call_guard`` (``drivers.py``) refuses such writes
 by raising ``UsageError``. The guard sees neither the retry of a request, nor a write with a
 ``request`` id, because those are applied only once.
+
+A *call* is a generator that yields *steps* (a request, a list of requests, or a wait), and receives
+their outcomes. ``guarded`` stands between the call and its driver, and passes both on.
 """
 
 from __future__ import annotations
@@ -26,7 +29,8 @@ def guarded[T](call: Call[T], check: Callable[[AtomicRequest], None]) -> Call[T]
         while True:
             try:
                 for request in _writes_in(step):
-                    # The first request of a write with an id has the token of that id.
+                    # The first request of a write with an id has the idempotency token of that id.
+                    # ``again`` marks a retry.
                     has_id = has_id or _is_named(request.token)
                     if not (has_id or request.again):
                         check(request)

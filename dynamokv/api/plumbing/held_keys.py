@@ -7,6 +7,9 @@ process may die in between, so waiting alone could last forever. Therefore the i
 the *primary*, records whether the transaction has committed. Any caller can read it there, and
 release the key accordingly. This is the design of Percolator (Peng and Dabek, 2010).
 
+The methods are generators for a driver (``drivers.py``). They yield a request and receive its
+reply, or yield the seconds of a pause.
+
 Rules:
     - Only the primary's intent says whether a transaction has committed. The primary is released
       last. So if a key has an intent and the primary no longer does, that intent belongs to an
@@ -135,7 +138,8 @@ class HeldKeys:
         all_done((yield from self.send_all(calls, Action.RELEASE)))
 
     def release(self, name: bytes, id: bytes, how: Release) -> Call[AtomicDone]:
-        """End the intent with this id, if the key still has it."""
+        """End the intent with this id, if the key still has it. The answer has what the key holds
+        afterwards. No intent has the empty id, so a release with ``b""`` only fetches that."""
         return self.send(name, Action.RELEASE, id, how.value)
 
     def finish(self, primary: WriteIntent) -> Call[None]:
@@ -158,7 +162,7 @@ class HeldKeys:
         this call. With ``until_free``, wait until no transaction at all holds the key, and return
         its latest state. Raises ``Overloaded`` at the deadline."""
         backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
-        id = b""  # of the attempt that this call waits for
+        awaited_id = b""  # of the attempt that this call waits for
         since = 0.0  # when this process first met that attempt
         cause = ""
         while (left := self.until - self.now()) > 0:
@@ -169,11 +173,11 @@ class HeldKeys:
                 found = yield from self.release(name, b"", Release.UNDO_IF_LATE)
                 if (intent := intent_in(found.content)) is None:
                     return found
-                if intent.id != id:
-                    if id and not until_free:
+                if intent.id != awaited_id:
+                    if awaited_id and not until_free:
                         return _state_before(intent, found.version)
-                    id = intent.id
-                    since = _first_seen(self.scope.clock, id)
+                    awaited_id = intent.id
+                    since = _first_seen(self.scope.clock, awaited_id)
                 age = (self.scope.clock.wall_ms() - intent.began_ms) / 1000
                 if max(age, self.now() - since) > HELP_SECONDS:
                     yield from self._resolve(name, intent, since)
@@ -218,6 +222,7 @@ def _first_seen(clock: Clock, id: bytes) -> float:
 
 
 def _state_before(intent: WriteIntent, version: int) -> AtomicDone:
+    """The answer that a read would have had just before this intent was stored."""
     exists = bool(intent.old)
     return AtomicDone(
         id=0,

@@ -29,8 +29,9 @@ class Catalogs(dict[bytes, Any]):
 
     Attributes:
         topology: the topology under which the catalogs were read, and for which they are valid.
-        session: a weak reference to the handle's session, for any thread. It returns None until
-            ``follow`` is called.
+        session: a weak reference to the handle's session, the object that carries its requests.
+            Any thread may use it. Until ``follow`` is called it is ``NoneType``, whose call returns
+            None as a dead reference does.
         trials: the results of trials, each with the time until which it counts. A trial checks that
             this process's class or function gives items the same keys as an index has
             (``indexes/index_trials.py``). The results are kept when the topology changes.

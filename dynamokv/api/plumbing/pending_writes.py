@@ -29,7 +29,7 @@ class PendingWrite:
         is_indexed: it waits in its key's queue, or is about to. This is also true of a reserved
             write in a bucket without indexes. Later writes must not be sent past it.
         is_over: its call has ended, with whatever outcome.
-        turn: its ``TransactionTurn``, once it is in the key's queue.
+        turn: its place in the key's queue (a ``TransactionTurn``), once it has entered that queue.
     """
 
     earlier: PendingWrite | None = None
@@ -46,7 +46,8 @@ class PendingWrite:
 
     def end(self, latest: dict[bytes, PendingWrite], name: bytes) -> None:
         """The call has ended. ``latest`` is ``PendingWrites.latest``, and ``name`` the key."""
-        # A write that was cancelled or has timed out may end before earlier ones.
+        # A write that was cancelled or has timed out may end before earlier ones. The last of those
+        # that is still under way then becomes the key's latest write again.
         self.earlier = ahead = self.earlier and self.ahead
         self.is_over = True
         if name in latest and latest[name] is self:

@@ -1,6 +1,8 @@
 """Reads of whole records, for callers such as sets and backups, which need more than the values.
 
-A key's *record* has all its siblings, each with its *dot*, the id of the write that made it.
+A key's *record* has all its siblings, each with its *dot*, the id of the write that made it. A
+*storage name* is a key with the prefix of its bucket. ``read_records`` is a generator for a driver
+(``drivers.py``): it yields a list of requests, and receives their replies.
 """
 
 from __future__ import annotations
@@ -26,7 +28,8 @@ def read_records(
     """For each storage name, its record (``b""`` for none) and the checksum of its context.
 
     Args:
-        sealed: ask for the checksums. Otherwise they are empty.
+        sealed: ask for the checksums (*seals*), which a later write needs to use a record as its
+            context. Otherwise they are empty.
         partly: return only the records that fit into the first answers, which bounds their size.
 
     Raises:

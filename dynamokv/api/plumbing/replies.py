@@ -1,4 +1,9 @@
-"""Converts replies into receipts and exceptions."""
+"""Converts the ring's replies into what the application sees: receipts and exceptions.
+
+A write that succeeds is answered by ``PutDone``, which becomes a ``Receipt``. A request that fails
+is answered by ``Failed``, whose code selects the class of the exception. A *name* is a key with the
+prefix of its bucket, and one request may have several.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +25,7 @@ _blank: Final = object.__new__
 
 
 def error_of(failed: m.Failed) -> errors.DynamoKVError:
+    """The exception for a failed request, with the flags that say why it has failed."""
     error = _error_by_code(failed)
     error.no_room = failed.no_room
     error.cause = failed.cause

@@ -5,8 +5,10 @@ wasted. So they queue, and take turns. Turns only save that work: each write sti
 that it replaces. A race in this file therefore costs an attempt, and never loses an update. So the
 queues need no lock, which a signal handler or a forked child could find taken.
 
-A call that takes turns yields ``ForTurn``. It leaves its queue in a ``finally``, which ``drivers``
-runs at once after a cancellation or Ctrl-C.
+A caller makes a ``Turn``, calls ``enter`` and ``wait``, does its work, and calls ``leave``. Callers
+are generators, so ``wait`` yields a ``ForTurn``, on which their driver (``drivers.py``) blocks the
+thread or suspends the task. ``leave`` belongs in a ``finally``, which the driver runs at once after
+a cancellation or Ctrl-C.
 
 Rules:
     - A caller may reuse what the previous caller read or wrote, but only if that request was sent
@@ -228,6 +230,8 @@ class Turn:
             return
         queue = self._queue
         self._is_queued = False
+        # How many callers at the front to wake. The second is a new one only if this was among the
+        # first two.
         moving_up = 2 if self in queue[:2] else 1
         try:
             queue.remove(self)

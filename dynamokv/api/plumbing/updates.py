@@ -4,6 +4,10 @@ An update reads an ordinary key, calls the application's function, and writes th
 context of that read. Nothing locks the key in between, so concurrent updates become siblings, which
 the bucket's resolver has to merge.
 
+The calls are generators for a driver (``drivers.py``). They yield a request and receive its reply,
+or yield the seconds of a pause. A ``Scope`` has the settings of a bucket, and a ``Writing`` adds
+the options of one write.
+
 Rules:
     - The write replaces only the versions that the read has seen. A concurrent write is kept as a
       sibling.
@@ -139,13 +143,14 @@ def _attempt(
         if is_shed(error):
             return error
         raise
-    found = entry.value if entry.exists else changeable(default, scope.serializer)
+    old_value = entry.value if entry.exists else changeable(default, scope.serializer)
     if unknown:
-        unknown.prefer(found)
+        # If the resolver has chosen one sibling, the unknown fields of that sibling win.
+        unknown.prefer(old_value)
     # The value is encoded before the function runs, to detect later whether the function has
     # changed it in place. ``PLAIN`` types are immutable.
-    before = None if type(found) in PLAIN else encoded(found, scope.serializer)
-    found, value = update_functions.apply(change, found, default)
+    before = None if type(old_value) in PLAIN else encoded(old_value, scope.serializer)
+    old_value, value = update_functions.apply(change, old_value, default)
     if iscoroutine(value):
         value.close()
         raise errors.UsageError(
@@ -155,14 +160,14 @@ def _attempt(
     if value is None:
         if default is None and not entry.exists:
             return entry.receipt
-        refuse_change_in_place(found, before, scope.serializer)
+        refuse_change_in_place(old_value, before, scope.serializer)
     # Unless the write sets a new expiry, it keeps the old one. An expiry of 0 means never.
     sets_expiry = bool(options.ttl_ms) if renew is None else renew
     if entry.exists and not sets_expiry:
         if 0 < expires_ms <= scope.clock.wall_ms():
             # The value has expired meanwhile, unless an ``extend`` has kept this very version.
-            again, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
-            if not again.exists or again.context != entry.context:
+            reread, expires_ms = yield from calls.read_expiring(scope, key, default, None, None)
+            if not reread.exists or reread.context != entry.context:
                 return entry.receipt
         options = options._replace(ttl_ms=0, expires_ms=expires_ms, keeps_expiry=bool(expires_ms))
     try:

@@ -1,7 +1,8 @@
 """What watches and subscriptions share: closing, waiting and iteration.
 
-Both are called *receivers* here. The application holds the receiver, while its *intake* collects
-the news on the scheduler, the event loop of the member or client.
+A watch reports the changes of a key, and a subscription the messages of a channel. Both are called
+*receivers* here. The application holds the receiver, while its *intake* collects the news on the
+scheduler, the event loop of the member or client.
 """
 
 from __future__ import annotations
@@ -85,6 +86,8 @@ class BaseReceiver(Handle):
             self._check_open()  # afterwards, or a concurrent ``close`` could miss this wait
 
         try:
+            # The driver of this generator makes a future, passes it to ``begin_unless_closed``,
+            # waits for it, and sends its result back.
             result = yield Until(scheduler, begin_unless_closed)
             if isinstance(result, DynamoKVError):
                 raise copy.copy(result)  # several callers may get the same error

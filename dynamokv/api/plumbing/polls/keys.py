@@ -1,5 +1,8 @@
 """Fan-out within a process: all listeners of one key or channel share a subscription.
 
+A *listener* is the code behind one watch, for example. A *subscription* follows one key or channel
+by long polling, and reports to a ``SharedName``, which passes each record on to its listeners.
+
 A new listener must get a state that is no older than its arrival, and the running subscription may
 lag. So a new subscription is made for the listener. Once the new one has received its first record,
 it replaces the old one. Listeners that arrive meanwhile wait, and then share a third subscription::
@@ -96,7 +99,7 @@ class SharedName:
         self._resubscribe()
 
     def on_restart(self, subscription: PollSubscription) -> None:
-        """Nothing is lost: the new session reports the present state."""
+        """Polling begins anew after a failure. Nothing is lost: the key's state is sent again."""
 
     def on_silence(self, subscription: PollSubscription) -> None:
         """Tell the listeners that depend on this subscription."""

@@ -9,7 +9,9 @@ Silence could mean "no change" or "cut off". So each answer also *confirms* a ti
 was acknowledged before then is missing. That time holds for all subscriptions except those that are
 *behind*: the new ones, and those that the answer lists in ``behind``.
 
-Everything here runs on the scheduler of the process, except ``PollSubscription.confirmed``.
+The ``Poller`` builds each poll, and checks that no answer was lost. This module sets the timers,
+and tells the subscribers. Everything here runs on the *scheduler*, the event loop of the member or
+client, except ``PollSubscription.confirmed``.
 
 Rules:
     - After any failure a new session begins, with all subscriptions. Subscribers are told, and get
@@ -243,7 +245,7 @@ class Subscriptions:
                 self._unreported.discard(handle)
                 subscription.started = True
                 subscription.subscriber.on_record(subscription, record, seal)
-        lagged = self._lagging
+        lagged_before = self._lagging
         self._lagging = set(news.behind)
         for handle in news.behind:
             if subscription := self._all.get(handle):
@@ -252,7 +254,7 @@ class Subscriptions:
         self.confirmed = confirmed
         # A subscription catches up if the member no longer names it as behind, and it has had its
         # first record of this session.
-        for handle in lagged.union(news.handles) - self._lagging:
+        for handle in lagged_before.union(news.handles) - self._lagging:
             if handle in self._behind and handle not in self._unreported:
                 self._behind.pop(handle).catch_up()
 
@@ -289,6 +291,7 @@ class Subscriptions:
 
     def _check(self) -> None:
         """Tell the subscribers whose confirmations are overdue."""
+        # If all subscriptions allow a longer hold time, confirmations are that much rarer.
         patience = max(1.0, min(self._holds, default=0.0) / HOLD_SECONDS)
         oldest = self.now() - SILENT_SECONDS * patience
         suspects = self._all if self.confirmed < oldest else self._behind

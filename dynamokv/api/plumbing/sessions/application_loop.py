@@ -1,6 +1,8 @@
 """Calls from other threads into an event loop that the application runs.
 
-Unlike the loop of a ``LoopThread``, the application's loop may stop at any time without notice.
+An asyncio member or client runs on the application's loop, and ``kv.blocking`` lets other threads
+use it. A blocking member or client has a loop on a thread of this library, a ``LoopThread``. Unlike
+that loop, the application's may stop at any time without notice.
 
 Rules:
     - A waiting thread polls whether the loop still runs. Otherwise it could wait forever.

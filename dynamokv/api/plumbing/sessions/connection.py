@@ -465,7 +465,7 @@ class RingConnection(Access):
 
     def copy_of(self, name: bytes) -> bytes | None:
         """The record of a key, if a read lease guarantees that it is current. None if the caller
-        has to make a request."""
+        has to make a request. For ``serve_at``, see ``read_here``."""
         runtime = self._runtime
         if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
             return None

@@ -178,7 +178,11 @@ class Scheduler(abc.ABC):
 
 class Task:
     """A generator that runs on a scheduler. It yields a request, and receives the reply; or it
-    yields a number of seconds, and sleeps. The requests of a list are sent one by one."""
+    yields a number of seconds, and sleeps. The requests of a list are sent one by one.
+
+    This is no ``asyncio.Task``. It has ``done``, ``set_result`` and ``set_exception`` because the
+    runtime treats it as the future of its request.
+    """
 
     def __init__(self, scheduler: Scheduler, steps: Call[None]) -> None:
         self._scheduler = scheduler
@@ -192,7 +196,7 @@ class Task:
         self._resume()
 
     def wake(self) -> None:
-        """End the present sleep, if there is one."""
+        """End the present sleep, if there is one. Only this ends a sleep of ``math.inf``."""
         if self._sleeps:
             self._sleep(0.0)
 

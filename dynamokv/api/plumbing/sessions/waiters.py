@@ -74,6 +74,7 @@ def block_thread(
         # A client or a worker sends a single request from this thread, which saves waking the loop.
         # For a retry or another hard case, ``call_directly`` returns ``Unfinished``, and the loop
         # takes the request over.
+        # A write first claims its keys in ``put_order``, so that it overtakes no earlier write.
         if type(messages[0]) in ORDERED:
             claimed = runtime.calls.put_order.claim(messages[0])
             if claimed is None:  # it has to wait for earlier writes of its keys
@@ -108,7 +109,8 @@ def _through_loop(
     unfinished: Unfinished | None,
 ) -> list[Any]:
     """Submit the requests on the loop, and block this thread until they are answered. A signal
-    handler may raise anywhere in this function."""
+    handler may raise anywhere in this function. ``unfinished`` is a request that this thread has
+    tried to run itself, and that the loop is to continue."""
     futures = [ThreadFuture() for _ in messages]
     replies = []
 
@@ -233,7 +235,7 @@ def _forget(runtime: Runtime, tickets: Iterable[int]) -> None:
 
 def _raise_outcome(error: BaseException, messages: list[Any], tickets: list[int]) -> None:
     """Raise what a closed handle or a timeout means for these requests. Return if the caller should
-    see the error as it is."""
+    see the error as it is. ``tickets`` has a true value for each request that was started."""
     if isinstance(error, ClosedError):
         # Only requests with a ticket were started, but a stopped loop may start the others later.
         started = messages if isinstance(error, LoopStopped) else compress(messages, tickets)
