@@ -10,6 +10,11 @@ write of this thread could overtake the other parts. So the batch reserves their
 such a write wait (``plumbing/pending_writes.py``). In a bucket with indexes, each write is a
 transaction that waits in a queue for its key. Its default timeout begins only when it leaves that
 queue.
+
+The calls are generators for a driver. They yield a request and receive its reply, or yield the
+seconds of a pause. ``scope`` has the bucket's settings. A key's *name* includes the prefix of its
+bucket, and its *content* is the encoded value, or empty if there is none. A write's ``Options`` are
+its content, the version that it expects, and its ``ttl_ms``.
 """
 
 from __future__ import annotations
@@ -172,6 +177,7 @@ def batch_delete(
     scope: Scope, keys: Iterable[Key], timeout: Duration | None
 ) -> Call[BatchResult[bool]]:
     """Delete many keys, and return for each whether it had a value."""
+    # ``PLAIN`` has no content and expects no version, so writing it is an unconditional delete.
     return _write(scope, keys, lambda _: PLAIN, attrgetter("applied"), timeout)
 
 
@@ -211,7 +217,8 @@ def _write(
     result_of: Callable[[AtomicDone], Any],
     timeout: Duration | None,
 ) -> Call[BatchResult[Any]]:
-    """Write the keys, part by part."""
+    """Write the keys, part by part. ``options_of`` says what to write for a key, and ``result_of``
+    picks the key's result from the ring's answer."""
     deadline = _deadline(scope, timeout)
     result: BatchResult[Any] = BatchResult()
     names = batches.names_of(scope, keys, result)
@@ -226,6 +233,7 @@ def _write(
                 break
             writes = dict(zip(map(names.__getitem__, part), part.values(), strict=True))
             links = {name: reserved[name] for name in writes} if reserved else None
+            # Before the first of several parts is sent, reserve the keys of all later parts.
             if not reserved and len(part) < len(names) and scope.intercept is None:
                 reserved = scope.pending.reserve(it for it in names.values() if it not in writes)
             seconds = _seconds_until(scope, deadline)

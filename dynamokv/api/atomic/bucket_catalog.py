@@ -1,9 +1,12 @@
 """The catalog of a bucket: the definitions of its stored indexes and feeds, in one atomic key.
 
-Writers, queries, builds and followers ``load`` it. To create or drop an index or a feed, a call
-passes a *step*, which is a method of ``BucketCatalog``, to ``change``. That function stores the
-step's result by compare-and-set. ``docs/formats/indexes.md`` has the format. The diagram shows the
-states of an index and of a feed, and the steps between them.
+Every process that writes to a bucket has to update the same secondary indexes, and add its change
+to the same *feeds* (queues of the bucket's changes). So their definitions are stored in the ring.
+
+Writers, queries, index builds and the readers of feeds ``load`` the catalog. To create or drop an
+index or a feed, a call passes a *step*, which is a method of ``BucketCatalog``, to ``change``. That
+function stores the step's result by compare-and-set. ``docs/formats/indexes.md`` has the format.
+The diagram shows the states of an index and of a feed, and the steps between them.
 
 ::
 
@@ -294,6 +297,7 @@ class BucketCatalog(NamedTuple):
         """Whether a feed of this name may have existed before. That is so if the catalog remembers
         its drop. It is also so if the catalog may have forgotten a drop, because its list of
         indexes is full, or because the ring has lost data."""
+        # Only a data loss raises a version to ``ERA`` or above: see ``new_version``.
         is_forgetful = len(self.indexes) == INDEXES_MAX or self.version >= ERA
         return is_forgetful or self.named(FEED_MARK + name) is not None
 
@@ -498,15 +502,15 @@ def _within_limits(catalog: BucketCatalog) -> BucketCatalog:
         raise errors.UsageError(f"a bucket may have {INDEXES_MAX} stored indexes: drop one first")
     if len(catalog.feeds) > FEEDS_MAX:
         raise errors.UsageError(f"a bucket may have {FEEDS_MAX} feeds: drop one first")
-    for it in catalog.indexes:
-        paths = "".join([it.field or it.each or "", *it.sort_by])
-        name_bytes = len(it.name.encode(errors="surrogatepass"))
+    for index in catalog.indexes:
+        paths = "".join([index.field or index.each or "", *index.sort_by])
+        name_bytes = len(index.name.encode(errors="surrogatepass"))
         if (
             name_bytes > NAME_BYTES_MAX
             or len(paths.encode(errors="surrogatepass")) > PATHS_BYTES_MAX
         ):
             raise errors.UsageError(
                 f"the name of a stored index may have {NAME_BYTES_MAX} bytes, and its fields "
-                f"{PATHS_BYTES_MAX:,} together: shorten those of {it.name!r:.60}"
+                f"{PATHS_BYTES_MAX:,} together: shorten those of {index.name!r:.60}"
             )
     return catalog

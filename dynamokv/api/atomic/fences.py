@@ -5,6 +5,9 @@ record (the ring's agreed configuration) has a *fence* for the bucket: the least
 bucket's catalog (the definitions of its indexes and feeds) that a write has to name. Owners refuse
 all other writes, and the writer then reads the catalog. The voters, the members that decide on
 changes of the ring record, agree on fences in ``protocol/membership/agreeing/fences.py``.
+
+A ``scope`` names the bucket, and has its clock and timeout. The calls are generators for a driver:
+they yield a request and receive its reply, or yield the seconds of a pause.
 """
 
 from __future__ import annotations

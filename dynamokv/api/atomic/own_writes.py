@@ -43,8 +43,9 @@ class OwnWrites:
     def apply(
         self, function: Callable[[Any], Any], found: Any, default: Any, exists: bool
     ) -> tuple[Any, Any]:
-        """``update_functions.apply`` for one attempt. ``exists`` says whether the attempt has found
-        a value in the key."""
+        """Call the update's function with the value ``found``, and check its writes meanwhile.
+        Returns the function's argument and its result. ``exists`` says whether this attempt has
+        found a value in the key."""
         outer = call_guard.get()
         # A task inherits the guard of the function that has started it, and may outlive that
         # function. Skip the guards of finished functions, or their chain would keep growing.
@@ -62,7 +63,8 @@ class OwnWrites:
             call_guard.reset(outside)
 
     def __call__[T](self, session: Access, call: Call[T]) -> Call[T]:
-        """The same call, with its writes checked."""
+        """The same call (a generator of requests), with its writes checked. The driver of each call
+        invokes this, because it finds this object in ``call_guard``."""
         if self._outer is not None:
             call = self._outer(session, call)
         if self._is_running and session.connection is self._connection:

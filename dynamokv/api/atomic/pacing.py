@@ -4,8 +4,9 @@ Such a call runs its parts concurrently, and then repeats the refused ones one a
 were repeated together, they would compete for the requests that a rate limit allows, and perhaps no
 transaction would get enough requests to commit.
 
-A ``Call`` is a generator, and runs only once. So work that may have to be repeated is passed as
-``start``, a function that makes a new ``Call`` each time.
+A ``Call`` is a generator that yields requests and receives their replies, or yields the seconds of
+a pause. It runs only once. So work that may have to be repeated is passed as ``start``, a function
+that makes a new ``Call`` each time.
 """
 
 from __future__ import annotations
@@ -68,6 +69,8 @@ def within_rate[T](call: Call[T], wait: Callable[[float, str], Iterable[float]])
     """
 
     def answered(request: Any, reply: Any) -> Call[Any]:
+        """The final reply to a request. The whole request is repeated while it is refused, and then
+        those calls of an atomic batch that are refused singly."""
         while error := _rate_limit_in(reply):
             yield from wait(error.retry_after, str(error))
             reply = yield request

@@ -91,6 +91,7 @@ def update(
     guard = OwnWrites(session, scope, key)
 
     def value_of(content: bytes) -> Any:
+        """A fresh copy of the stored value, or of the default."""
         return calls.decode(scope, content) if content else changeable(default, scope.serializer)
 
     def change(content: bytes) -> tuple[bytes, Any]:
@@ -99,6 +100,7 @@ def update(
         found = value_of(content)
         unknown = calls.unknown_of(scope, content, found) if is_typed else None
         found, value = guard.apply(fn, found, default, exists=bool(content))
+        # ``PLAIN`` types are immutable, so the function cannot have changed them in place.
         if value is None and type(found) not in PLAIN:
             before = updates.encoded(value_of(content), scope.serializer)
             updates.refuse_change_in_place(found, before, scope.serializer)
@@ -137,7 +139,7 @@ class Attempts:
         self._seconds = seconds = scope.budget_of(timeout) / 1000
         self._deadline = self._now() + seconds
         self._reserve = min(seconds / 10, RESERVE_SECONDS_MAX)
-        self._lost = 0
+        self._lost = 0  # attempts whose write has lost to another writer
         self._queue = session, scope.name(key)
 
     def run(self, change: Change, ttl_ms: int, keeps_expiry: bool = True) -> Call[Any]:
@@ -153,18 +155,18 @@ class Attempts:
             while True:
                 if seen is not None:  # an earlier caller's state saves the read
                     version = seen.version
-                    found = seen.content
+                    old_content = seen.content
                     streak = seen.streak
                 else:
                     number = next_number()
                     done = yield from self._ask(Action.READ)
                     version = done.version
-                    found = done.content
+                    old_content = done.content
                     streak = 0
                     # Offer this state to the waiting callers. Each uses it only if ``number`` shows
                     # that the request was sent after its own call began.
-                    turn.pass_on(number, version, found, seconds=0.0, streak=streak)
-                content, result = change(found)
+                    turn.pass_on(number, version, old_content, seconds=0.0, streak=streak)
+                content, result = change(old_content)
                 if content is None:
                     return result
                 number = next_number()

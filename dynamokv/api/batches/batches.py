@@ -15,6 +15,11 @@ first, large answers. A write with contexts has a similar problem. It has to sto
 siblings that its contexts do not cover, and only the coordinator, the member that carries out the
 write, knows their size. If the coordinator refuses a group of keys as too large, they are written
 singly, a few at a time.
+
+The calls are generators for a driver. They yield a list of requests and receive the replies, or
+yield the seconds of a pause. ``scope`` has the bucket's settings. A key's *name* includes the
+prefix of its bucket, and its *record* is its encoded siblings. A *seal* is the checksum that makes
+a record usable as a context, and a *token* is a context as it is sent.
 """
 
 from __future__ import annotations
@@ -108,6 +113,7 @@ def batch_get(
     if type(default).__hash__ is None:
         value_of = partial(_with_own_default, value_of)
     small: dict[Key, bytes] = {}
+    # From ``JOINED_MIN`` keys on, small values are set aside, and decoded together at the end.
     if len(names) >= JOINED_MIN and scope.kind is not KeyKind.COUNTER:
         value_of = partial(_setting_aside, small, value_of)
     unread = names
@@ -218,8 +224,8 @@ def _read(
             # Let the event loop run. A member that can answer alone would otherwise never yield.
             yield NEXT_ROUND_SECONDS
         groups = session.group([names[key] for key in wanted], [0] * len(wanted))
-        # Each group has keys with the same owners, and is read by one request. The loop below puts
-        # the keys that remain unanswered back into ``groups``, until none is left.
+        # Each group has the positions in ``wanted`` of keys with the same owners, and is read by
+        # one request. The loop below puts unanswered keys back into ``groups``, until none is left.
         at_once = len(groups)
         # Set once an answer was cut at its size limit. Only then are refused requests repeated.
         is_large = False

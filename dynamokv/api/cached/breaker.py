@@ -103,7 +103,8 @@ class Breaker:
 
     def _probe(self, scheduler: Scheduler, scope: Scope, key: str) -> Call[None]:
         """Read the key again and again, and close the breaker once a read succeeds or fails
-        quickly. A refusal by an overloaded ring leaves the breaker open."""
+        quickly. A refusal by an overloaded ring leaves the breaker open. This generator runs on the
+        handle's event loop (the *scheduler*), and yields requests, or the seconds of a pause."""
         while not scheduler.closed:
             began = scope.clock.monotonic()
             try:
@@ -119,6 +120,7 @@ class Breaker:
 
 
 def _was_slow(scope: Scope, began: float) -> bool:
+    """Whether ``SLOW_SECONDS`` have passed, or half of the bucket's timeout."""
     return scope.clock.monotonic() - began >= min(SLOW_SECONDS, scope.budget_ms / 2000)
 
 

@@ -5,6 +5,10 @@ first writes a *claim* into the result's atomic key, and the others wait. A clai
 integer that expires unless it is renewed, so a dead caller blocks nobody for long. A result is
 never stored as an integer, so the two cannot be confused.
 
+A caller calls ``take``, then ``fulfil`` with its result, and in any case ``end``. The methods that
+return a ``Call`` are generators, which yield requests, or the seconds of a pause. The *scheduler*
+is the event loop of the member or client, on which a ``Task`` runs such a generator.
+
 Rules:
     - A result only ever replaces its own claim. An invalidation deletes the claim, so a computation
       that began before it stores nothing.

@@ -1,5 +1,8 @@
 """The decorator that ``kv.cached(...)`` returns, and the functions that it makes.
 
+A decorated function asks ``Keys`` for the atomic key of its arguments. A ``Lookup`` then finds the
+result under that key, waits for another caller that is computing it, or computes and stores it.
+
 Rules:
     - Decorating sends no request, so it works at import time.
     - A decorated function is still a real function, because frameworks inspect and pickle their

@@ -2,7 +2,8 @@
 
 Python lets many definitions have one qualified name: a second ``def`` in a module, a ``def`` in a
 loop or in a *factory* (a function that defines functions), one function under different decorators.
-They must not return each other's cached results.
+They must not return each other's cached results. So ``@kv.cached`` makes a ``Definition`` of each
+function that has no ``name=``, which raises if the function's name could be ambiguous.
 
 A *form* is a text that stands for a value in a key, and is the same in every process.
 ``canonical`` returns it, or raises ``NoStableForm`` for a value that has none.
@@ -436,17 +437,17 @@ def _definitions_of(named: Any, seen: set[object]) -> Iterator[object]:
         tables = [vars(named).get(name) for name in FIELD_TABLES]
         yield from tables
         fields = [field for table in tables if table for field in table.values()]
-        waiting = [it.type if isinstance(it, Field) else it.annotation for it in fields]
+        unvisited = [it.type if isinstance(it, Field) else it.annotation for it in fields]
     else:
-        waiting = []
+        unvisited = []
         with ignoring(Exception):  # evaluating an alias may raise anything
-            waiting = [call_evaluate_function(named.evaluate_value, Format.FORWARDREF)]
-        yield from waiting
-    while waiting:
-        it = waiting.pop()
+            unvisited = [call_evaluate_function(named.evaluate_value, Format.FORWARDREF)]
+        yield from unvisited
+    while unvisited:
+        it = unvisited.pop()
         is_local = isinstance(it, type) and "<locals>" in it.__qualname__
         if (is_local or type(it) is TypeAliasType) and it not in seen:
             seen.add(it)
             yield from _definitions_of(it, seen)
         elif origin := get_origin(it):
-            waiting += origin, *get_args(it)
+            unvisited += origin, *get_args(it)

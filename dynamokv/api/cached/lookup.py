@@ -6,6 +6,10 @@ The call's atomic key holds one of three things:
     a *claim*   another caller is computing, so the call waits for a change, and looks again
     nothing     the call writes a claim of its own, computes, and replaces the claim by the result
 
+The methods that return a ``Call`` are generators, which ``_run`` drives on a thread or in a task.
+They yield a request and receive its reply, yield the seconds of a pause, or yield an ``Until`` and
+receive the result of that wait.
+
 Rules:
     - A miss returns the result as a hit would: encoded and decoded again. Otherwise a program that
       depends on the difference would work until its first hit, or only during an outage.
@@ -102,7 +106,7 @@ class Lookup:
         self._pause = 0.0  # before the next attempt
         self._was_answered = False
         self._value: Any = _MISSING
-        self._awaited: set[bytes] = set()
+        self._awaited: set[bytes] = set()  # the claims that this call has met in the key
         if _own_claims.get():
             wait_seconds_max = min(wait_seconds_max, NESTED_WAIT * claim_ttl_ms / 1000)
         self._deadline = scope.clock.monotonic() + wait_seconds_max
@@ -190,6 +194,7 @@ class Lookup:
             except (QuorumError, Overloaded) as error:
                 failure = error
             self.close()
+            # Keep trying if the ring has answered this call before, or is merely overloaded.
             if self._was_answered:
                 patience_ms = max(self._scope.budget_ms, self._claim_ttl_ms)
             else:

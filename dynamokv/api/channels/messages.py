@@ -1,4 +1,8 @@
-"""Subscriptions of the blocking and the asyncio API. They differ only in how they wait."""
+"""What ``kv.subscribe(channel)`` returns, in the blocking and the asyncio API.
+
+The two classes differ only in how they wait. Their shared work is written as generators, which
+yield what they wait for. ``run`` drives such a generator on a thread, and ``run_async`` in a task.
+"""
 
 from __future__ import annotations
 
@@ -99,6 +103,7 @@ class BaseSubscription[V = Any](BaseReceiver):
     def _next(self, inbox: Inbox, left: Callable[[], float | None]) -> Call[Message[V] | None]:
         """Take the next message, and wait for one if necessary. None at the timeout."""
         while (taken := inbox.take()) is None:
+            # The wait ends with True once a message has come, and with False at the timeout.
             if not (yield from self._wait(inbox.scheduler, partial(inbox.wait, left()))):
                 return None
         channel, record, missed = taken

@@ -1,7 +1,8 @@
 """Helpers for an adapter whose store may be a member or a client.
 
-An application that is only a client should not pay for importing a member's code. So these helpers
-are apart from ``host.py`` and ``background.py``, which import it.
+An *adapter* connects a framework, such as Django, to dynamokv. An application that is only a client
+should not pay for importing a member's code. So these helpers are apart from ``host.py`` and
+``background.py``, which import that code.
 """
 
 from __future__ import annotations

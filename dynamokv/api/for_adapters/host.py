@@ -14,6 +14,10 @@ found. Each ``HostState`` has a connection of its own::
 After ``keep_open``, a guest that is connected goes on using that connection until the member
 serves.
 
+A *handle* is the object that the application holds. Before each call, its *policy* is asked to
+``choose`` a connection. A ``SharingPolicy`` opens one on demand, shares it with equal handles, and
+keeps it in ``current``.
+
 Rules:
     - A *server* runs the member whenever no other process does. It starts the member in the
       background, so that the server can boot while the other hosts are down. Its calls wait up to

@@ -5,6 +5,9 @@ and adds up their answers. An answer has three kinds of counts ("local" reads, o
 "writes"), and slow calls. Each slow call comes with its *blame*: what it has waited for, and at
 which members.
 
+The methods that return a ``Call`` are generators for a driver: they yield requests and receive the
+replies, or yield the seconds of a pause.
+
 Rules:
     - A question makes a member ask its clients, and its *workers* (the other processes of its host
       that share it). Their counts are in the member's next answer. So a complete count takes two

@@ -40,7 +40,8 @@ def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[s
     newest = max(answers.values(), key=lambda it: it["epoch"])
     owners = newest["owners"]
     digests = [answers[it]["digest"] for it in owners if it in answers]
-    # The versions that stand for a transaction's lock on the key.
+    # The versions that stand for a transaction's lock on the key. Each names as its ``primary`` the
+    # key that records whether that transaction has committed.
     held = [
         version
         for owner in owners

@@ -31,7 +31,13 @@ def hint_holders(store: BaseStore, patience: float) -> Call[HintHolders]:
     # keeps hints.
     answers = yield from inquiry.ask_all(InspectTopic.KEY, name_of(b"", b"-"))
     return HintHolders(
-        sorted(inquiry.address_of(it) for it, answer in answers.items() if answer.get("hinted")),
-        sorted(address for it, address in inquiry.addresses.items() if it in inquiry.failures),
-        any(it in answers for answer in answers.values() for it in answer.get("hinted", ())),
+        sorted(
+            inquiry.address_of(member) for member, answer in answers.items() if answer.get("hinted")
+        ),
+        sorted(
+            address for member, address in inquiry.addresses.items() if member in inquiry.failures
+        ),
+        any(
+            member in answers for answer in answers.values() for member in answer.get("hinted", ())
+        ),
     )

@@ -1,5 +1,8 @@
 """The calls that ask a member for its status and its metrics.
 
+The calls are generators for a driver: they yield a request, and receive its reply. ``scope`` has
+the caller's timeout and default consistency level.
+
 Rules:
     - ``healthy``, ``ready`` and ``not_ready_because`` refer to the caller's default consistency
       level, which may differ from the member's own.
@@ -38,40 +41,40 @@ def status_in(document: Mapping[str, Any], level: int) -> Status:
     ``healthy_at`` and ``ready_at`` list the levels at which the member is healthy or ready.
     ``split`` is set if the member knows of a rival ring, and describes that ring.
     """
-    found: Status = document["status"].copy()
-    found["healthy"] = level in document["healthy_at"] and not found["split"]
-    found["ready"] = level in found["ready_at"]
+    status: Status = document["status"].copy()
+    status["healthy"] = level in document["healthy_at"] and not status["split"]
+    status["ready"] = level in status["ready_at"]
     # The member's reason refers to its own level.
-    reason = found["not_ready_because"] or TOO_FEW_OWNERS
-    found["not_ready_because"] = "" if found["healthy"] else reason
-    return found
+    reason = status["not_ready_because"] or TOO_FEW_OWNERS
+    status["not_ready_because"] = "" if status["healthy"] else reason
+    return status
 
 
 def ask_own_region(session: Access, scope: Scope) -> Call[Status]:
     """The status of a member in this client's region, or of any other if it reaches none."""
-    found = yield from ask_status(scope)
+    status = yield from ask_status(scope)
     state = session.running().state
     # Each request goes to the next member. Other calls may take turns in between, so the loop
     # allows two rounds through the members. It stops at a member of this region, or if only members
     # of other regions (``abroad``) are up.
     for _ in range(2 * len(state.ring.member_ids)):
         if (
-            bytes.fromhex(found["node_id"]) not in state.ring.abroad
+            bytes.fromhex(status["node_id"]) not in state.ring.abroad
             or state.peers.up <= state.ring.abroad
         ):
             break
-        found = yield from ask_status(scope)
+        status = yield from ask_status(scope)
     # The rest is for a client that reaches no member of its own region.
     if not (state.ring.regional and state.peers.up <= state.ring.abroad):
-        return found
-    found["ready_at"] = [it for it in found["ready_at"] if it not in LOCAL_MAJORITIES]
+        return status
+    status["ready_at"] = [it for it in status["ready_at"] if it not in LOCAL_MAJORITIES]
     if scope.level in LOCAL_MAJORITIES:
         reason = (
             f"{Consistency(scope.level).name} needs members in this client's region, "
             f"{state.ring.region!r}, and it reaches none: start them, or correct the setting region"
         )
-        found |= {"healthy": False, "ready": False, "not_ready_because": reason}
-    return found
+        status |= {"healthy": False, "ready": False, "not_ready_because": reason}
+    return status
 
 
 def ask_metrics(scope: Scope) -> Call[dict[str, Any]]:
