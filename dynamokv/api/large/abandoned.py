@@ -31,6 +31,8 @@ class AbandonedParts:
     """The parts of a large entry that one write has sent.
 
     Args:
+        scheduler: the event loop of the member or client. It runs ``_roll_back``, a generator that
+            yields requests, or the seconds of a pause.
         scope: the options for requests to the bucket of parts.
         seconds: how long to retry. After that time the parts have expired, or a sweep can find
             them.

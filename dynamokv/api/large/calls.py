@@ -16,7 +16,8 @@ is to give them a later expiry. A write has these steps::
 
 An entry that expires soon needs no lease, pending label or extension. A *pending* label is written
 before the head, and is marked by a negative number of parts. In the answer to a read, ``applied``
-says that the key has a value.
+says that the key has a value. The calls are generators that yield requests, and receive their
+replies.
 
 Rules:
     - Parts never change. So a reader either gets the whole value of one write, or finds a part
@@ -163,18 +164,18 @@ class LargeEntries:
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
         token = sized_token(sum(map(len, parts)), head.token)
         head = head._replace(token=token, is_evictable=self._scope.evict)
-        named = list(zip(part_names(token, head.parts), parts, strict=True))
+        named_parts = list(zip(part_names(token, head.parts), parts, strict=True))
         lifetime = _lifetime(head, ttl)
-        seconds = min(lifetime or UNCOMMITTED_SECONDS, UNCOMMITTED_SECONDS)
+        first_ttl = min(lifetime or UNCOMMITTED_SECONDS, UNCOMMITTED_SECONDS)
         until_ms = self._scope.clock.wall_ms() + lifetime * 1000 if lifetime else 0
         self._note_as_large(key)
-        sent: list[str] = []
+        sent: list[str] = []  # the keys that a rollback has to delete
         has_head = has_label = False
         try:
-            for group in _groups(named):
+            for group in _groups(named_parts):
                 sent += [name for name, _ in group]
-                yield from self._put_parts(group, seconds)
-            if needs_lease := seconds != lifetime:  # the parts have yet to get their full time
+                yield from self._put_parts(group, first_ttl)
+            if needs_lease := first_ttl != lifetime:  # the parts have yet to get their full time
                 sent += [self.label_name(key, head), _lease_name(token)]
                 yield from self._prepare(key, head, lifetime)
             has_head = True
@@ -183,7 +184,7 @@ class LargeEntries:
                 yield from self._write_label(key, head, lifetime)
                 has_label = True
                 if needs_lease:
-                    yield from self._release(token, named, lifetime)
+                    yield from self._release(token, named_parts, lifetime)
         except DynamoKVError as error:
             if lacks_room(error) and not (has_head and isinstance(error, Indeterminate)):
                 # The ring may be full of these parts, or of earlier ones, so delete them at once.
@@ -194,7 +195,9 @@ class LargeEntries:
             raise
         finally:
             if not has_label:
-                self._abandon(sent, seconds, partial(self._holds, key, token) if has_head else None)
+                self._abandon(
+                    sent, first_ttl, partial(self._holds, key, token) if has_head else None
+                )
         yield from self.sweep(key)
         found = yield from ask(self._scope, key, None, Action.READ)
         if head_in(found.content) == head and self._needs_renewal(head, found.expires_ms, until_ms):
@@ -219,7 +222,7 @@ class LargeEntries:
         """Set the expiry of an entry of any size. Returns whether it exists."""
         scope = self._scope
         version = 0
-        extended = None
+        extended = None  # the head whose parts this call has given the new expiry
         for _ in range(EXPIRE_ATTEMPTS_MAX):
             # The ring sets the expiry of a small value at once. It sets that of a head only if the
             # request names the head's version, so the first attempt just fetches the head.

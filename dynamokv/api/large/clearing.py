@@ -77,6 +77,7 @@ def clear_cache(
 
 
 def _needs_mark(pages: Pages, keys: int, large: LargeEntries) -> Call[bool]:
+    """Whether the cache is too large to clear key by key, judged by the listing so far."""
     if keys > SMALL_KEYS:
         return True
     if not pages.over:
@@ -120,7 +121,8 @@ def mark_cleared(scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ())
 
 
 def _finish_in_background(session: Access, call: Call[None], steps: int) -> Call[None]:
-    """Take the first steps of a call, and leave the rest to the scheduler."""
+    """Run a call (a generator that yields requests) for its first ``steps`` requests, and leave the
+    rest to the scheduler, the event loop of the member or client."""
     reply = None
     for _ in range(steps):
         try:

@@ -47,6 +47,7 @@ def change_entry[T](
     scope = bucket._scope
 
     def changed(content: bytes) -> tuple[bytes | None, T]:
+        """The key's new content, and the result. Empty content deletes; None writes nothing."""
         value, result = change(calls.decode(scope, content) if content else NO_VALUE)
         if value is UNCHANGED or (value is NO_VALUE and not content):
             return None, result

@@ -28,7 +28,8 @@ def paged[P: "Paged", T](
     store: BaseStore, found: P, page: Callable[[P, Access], Call[list[T]]]
 ) -> Iterator[T]:
     """An iterator over a listing of a blocking store. ``found`` keeps the position of the listing,
-    and ``page`` makes the call that fetches its next page."""
+    and ``page`` makes the call that fetches its next page. ``found.unexpired`` ends a page at the
+    first result that has expired when the caller reaches it, and lets the listing resume there."""
 
     def pages() -> Generator[Iterable[T]]:
         while not found.over:

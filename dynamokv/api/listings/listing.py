@@ -4,6 +4,9 @@ Keys come ordered by partition, which is a hash of the key, and then by name. Th
 when the ring is founded. So the last key of a page is enough to resume after it, in any process and
 at any time.
 
+The calls are generators that yield requests, and receive their replies. ``scope`` has the settings
+of the listed bucket, and ``session`` is the connection to the ring.
+
 Rules:
     - A page has a bounded size, and only a few are read ahead (``read_ahead.py``). So a listing
       needs the same memory for any number of keys.
@@ -177,6 +180,7 @@ class Pages(ExpiringPages):
         return ask(bucket, name.removeprefix(bucket.prefix), None, Action.READ, again=True)
 
     def _of_own_kind(self, page: m.Scanned | m.Page) -> m.Scanned:
+        """The page without the keys of other kinds than this listing shows."""
         wanted = [self._is_wanted(key[row_keys.ROW_PREFIX_BYTES :]) for key in page.keys]
         if wanted and not wanted[-1]:
             self.skip_neighbours(page.keys[-1][row_keys.ROW_PREFIX_BYTES :])
@@ -231,6 +235,7 @@ class Pages(ExpiringPages):
         return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
     def _go_back(self, key: Key, count: int) -> None:
+        """Let the next page begin with this key, whose result has expired before its use."""
         self._first = (self._scope.name(key), b"")
         self._ahead = None
 

@@ -103,5 +103,6 @@ def next_expiry_ms(record: bytes, wall_ms: int) -> int:
     if not record:
         return 0
     _, heads = records.version_heads(record)
+    # A version with any flag is a tombstone, and has no value.
     expiries = [expires_ms for _, _, flags, expires_ms, _ in heads if not flags]
     return min([it for it in expiries if it > wall_ms], default=0)

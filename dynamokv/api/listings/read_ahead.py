@@ -6,6 +6,9 @@ member busy. But each page names the start of the next one, so the pages of one 
 requested together. The scan is therefore cut into *lanes*: runs of partitions, each of which has at
 most one request under way.
 
+A *position* is a partition's number, followed by the storage name of a key. ``next_page`` is a
+generator for a driver: it yields a list of requests, and receives their replies.
+
 Rules:
     - The first request goes alone, and the number of lanes grows with each success. So a caller
       that wants a few keys pays for one page.

@@ -4,6 +4,10 @@ Each member tells for each of its partitions how many keys the bucket has there,
 their names (``records/bucket_counts.py``). If a majority of a partition's owners says the same,
 then a listing at a quorum would show these keys. A partition still has to be listed in three cases:
 its owners differ, one of its keys has an expiry, or too few of its owners answer.
+
+In an answer, ``live`` has one integer for each partition, which holds both the count and the hash,
+or None if the member cannot tell. ``keys_in`` adds up the counts in such integers.
+``estimated_count`` runs ``tallied``, a generator that yields requests and receives their replies.
 """
 
 from __future__ import annotations
@@ -47,6 +51,7 @@ def tallied(state: ProcessState, scope: Scope) -> Call[tuple[int, list[Span]]]:
         if None not in agreed:
             return keys_in(agreed), []
     spans = _spans([partition for partition, it in enumerate(agreed) if it is None], len(agreed))
+    # A span may also cover agreed partitions. The caller lists those too, so do not count them.
     for start, until in spans:
         agreed[partition_of(start) : until] = [None] * (until - partition_of(start))
     return keys_in(agreed), spans
@@ -87,9 +92,9 @@ def _agreed(answers: list[dict[str, Any]]) -> list[int | None]:
 
 
 def _said_by(majority: int, said: Sequence[int | None]) -> int | None:
-    for it in said:
-        if it is not None and said.count(it) >= majority:
-            return it
+    for tally in said:
+        if tally is not None and said.count(tally) >= majority:
+            return tally
     return None
 
 

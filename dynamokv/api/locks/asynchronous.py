@@ -1,4 +1,10 @@
-"""Locks and elections of the asyncio API."""
+"""Locks and elections of the asyncio API.
+
+The base class ``Holder`` has the logic, and this file adds the waiting. Each acquisition of a lock
+is a ``Lease``: an atomic key that expires unless it is renewed. It is renewed on the *scheduler*,
+the event loop of the member or client, which need not be the caller's loop. ``_acquire`` returns a
+generator, which ``run_async`` drives until the lease is taken or the timeout has passed.
+"""
 
 from __future__ import annotations
 
@@ -49,6 +55,8 @@ class AsyncHolder(Holder):
         return call
 
     def _call_on_lost(self, lease: Lease) -> None:
+        """Run the application's callback for a lost lease, and await it if it is a coroutine. A
+        candidate in an election competes again only after that (``loss_handled``)."""
         result = None
         try:
             result = self._on_lost() if self._on_lost is not None else None
@@ -92,6 +100,8 @@ class AsyncHolder(Holder):
         return None if timeout is None else max(0.0, timeout - (real_time.monotonic() - began))
 
     async def _release(self, lease: Lease | None) -> None:
+        """Give the lease back, if there is one. Wait for the ring's answer, unless the scheduler
+        has stopped."""
         if lease is None:
             return
         if not lease.scheduler.serves(asyncio.get_running_loop()):

@@ -108,6 +108,7 @@ class Holder(Handle, abc.ABC):
         return partial(scheduler.call_application, blocks=self._blocks)
 
     def _new[L: Lease](self, kind: type[L]) -> L:
+        """A lease that is not acquired yet, whose loss runs ``on_lost`` in the caller's context."""
         scheduler = self._session.scheduler()
         call_application = self._way_to_application(scheduler)
         context = copy_context()
@@ -174,6 +175,7 @@ class Holder(Handle, abc.ABC):
             lease = handled if handled.wanted else None
             is_lost = False
         elif caller in self._released_for and (lease is None or lease.owner is not caller):
+            # The caller's lease was lost, and another caller has released it already.
             self._released_for.discard(caller)
             return None, True
         elif lease is None:

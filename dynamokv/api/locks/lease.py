@@ -15,6 +15,9 @@ One task on the scheduler (the event loop of the member or client) runs the whol
       │                 └──lost──> waits for the release ──> _give_back
       └──timeout, or released while it waits
 
+That task is a generator. It yields a request and receives its reply, or yields seconds to sleep.
+``wake`` ends a sleep early, so ``yield math.inf`` means "until woken".
+
 Rules:
     - The holder counts ``ttl`` from before it first sent a write, and stops a margin early. So it
       stops before the ring lets the lease expire, however long the reply took.
@@ -338,6 +341,7 @@ class Lease:
             self._confirm(write, version)
             self._answer(True)
             return True
+        # The ring has granted the lease too late, or nobody wants it any more.
         if version:
             self._in_background(self._give_back(version, None))
             self._attempt_failed(Indeterminate(1, 0, (), "the reply took longer than ttl"))

@@ -51,6 +51,7 @@ class Releases:
         """The watch reports the key's record."""
         is_new = record != self._record
         self._record = record
+        # The key's Paxos state with the highest ballot. Without content, the lock is free.
         register = latest(record)
         if is_new and not (register and register.content):
             # The pause is mostly 0. Now and then it is random, because otherwise the process

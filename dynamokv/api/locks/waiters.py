@@ -179,7 +179,7 @@ class Waiters:
 
     def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         """The watch reports the key's record."""
-        register = latest(record)
+        register = latest(record)  # the key's Paxos state with the highest ballot
         # A lock is free if its key has no content.
         if register is None or not register.content:
             self._held_until = -inf

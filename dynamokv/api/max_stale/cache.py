@@ -1,5 +1,8 @@
 """The local copies of a member or client: which keys have a copy, and whether it is recent enough.
 
+A bucket with ``max_stale`` accepts values that are up to so many seconds out of date, so that its
+gets can be answered from memory.
+
 A get of a bucket with ``max_stale`` first tries ``find``. After a miss, ``read`` asks a quorum, and
 begins a watch of the key, which keeps the copy up to date. A member *confirms* the watch at regular
 intervals, by reporting that no write was missed. That interval is the *hold* time, and a lower

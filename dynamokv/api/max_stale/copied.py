@@ -1,6 +1,10 @@
 """What the blocking and the asyncio bucket with ``max_stale`` share. These buckets are classes of
 their own, so that other buckets pay nothing for local copies.
 
+Such a bucket answers gets from *copies* in this process's memory, which watches keep at most
+``max_stale`` seconds out of date. The calls here are generators that yield requests, and receive
+their replies. ``session`` is the connection to the ring, and ``scope`` has the bucket's settings.
+
 Rules:
     - A bucket object holds no copies. They belong to its handle (the member or client), and the
       bucket asks the handle for them at each call. So after a close or a fork, a ``get`` raises the

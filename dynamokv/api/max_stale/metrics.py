@@ -43,12 +43,12 @@ def _latencies(metrics: dict[str, Any], session: Access) -> dict[str, Any]:
     """The latency entries. The member's figures move to ``member_read_latency_p99`` and the like. A
     worker or client that has made calls reports the latencies of those calls under the usual names.
     These latencies include the trip to the member, and count local reads too."""
-    found: dict[str, Any] = {f"member_{name}": metrics[name] for name in LATENCIES}
-    found["caller_latencies"] = {}
+    entries: dict[str, Any] = {f"member_{name}": metrics[name] for name in LATENCIES}
+    entries["caller_latencies"] = {}
     if (own := session.own_latencies()) is not None:
         if not own.of_member:
-            found["caller_latencies"] = own.histograms()
+            entries["caller_latencies"] = own.histograms()
         for name, window in zip(LATENCIES, (own.reads, own.writes), strict=True):
             if window.samples:
-                found[name] = window.percentile(0.99)
-    return found
+                entries[name] = window.percentile(0.99)
+    return entries

@@ -1,4 +1,8 @@
-"""Remembers what this process has done once in a bucket, such as logging a warning."""
+"""Remembers what this process has done once in a bucket, such as logging a warning.
+
+Applications make new bucket objects all the time, so a flag on such an object would not do. A
+``scope`` is the settings of a bucket object, which name its ring and its bucket.
+"""
 
 from __future__ import annotations
 

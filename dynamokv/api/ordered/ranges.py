@@ -1,5 +1,9 @@
 """Range queries: the items of an ordered bucket, page by page.
 
+The *items* of an ordered bucket share a partition key, so they have the same owners, and are sorted
+by their *sort keys*. An iterator calls ``keys`` or ``items`` for each page, until ``over`` is set.
+These methods are generators that yield requests, and receive their replies.
+
 Rules:
     - A page is fetched in two steps. The owners list the sort keys, and an ordinary batch then
       reads those keys. Without that read, an owner that has missed a delete would bring the item
@@ -201,6 +205,8 @@ class RangePages(ExpiringPages):
         return [*map(shown, keys)] if self._is_text else [*keys]
 
     def _go_back(self, key: Key, count: int) -> None:
+        """Let the next page begin with this key, whose result has expired before its use. ``count``
+        results of the last page were not handed out."""
         first = key.encode() if isinstance(key, str) else key
         if self._reverse:
             self._stop = first + b"\0"

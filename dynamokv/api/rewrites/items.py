@@ -3,7 +3,12 @@
 An atomic key is written by compare-and-set. An ordinary key has no conditional write, so a
 concurrent write of the application becomes a sibling of the rewritten value, and must win over it.
 The rewritten version therefore keeps the timestamp of the version that it replaces. The concurrent
-write is then the newer sibling, so the resolver ``latest`` always shows it.
+write is then the newer sibling, so the resolver ``latest`` always shows it. ``for_rewrite`` marks
+the context of the write to ask for that.
+
+``scope`` has the bucket's settings, including its class (``type=``). Its ``untyped`` copy reads and
+writes plain dicts and lists. *Unknown* fields are stored fields that the class lacks, and
+``revised`` attaches them to a value, so that they are written again.
 
 Rules:
     - A key whose stored form is right already is only read. So a repeated rewrite is cheap, and

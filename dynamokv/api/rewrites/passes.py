@@ -68,6 +68,7 @@ class Rewrite:
     ) -> None:
         if scope.intercept:
             session.running()  # raises, because a transaction cannot list keys
+        # The prefixes of all atomic buckets sort after those of the ordinary ones.
         self._is_atomic = scope.prefix >= atomic_name(b"", b"")
         if not (self._is_atomic or (scope.chose_resolver and scope.resolver is latest)):
             raise errors.UsageError(NOT_LATEST)
@@ -101,6 +102,8 @@ class Rewrite:
         return count
 
     def _rewrite_all(self, keys: list[bytes]) -> Call[int]:
+        """Rewrite these keys concurrently, and return how many were written. A key that fails
+        because of the ring is repeated alone, by ``_persist``."""
         starts = [partial(self._noting_errors, it, self._rewrite_of(it).run) for it in keys]
         written = yield from each_of(starts, KEYS_AT_ONCE, self._persist)
         if self._progress and not self._failures:
@@ -124,7 +127,8 @@ class Rewrite:
             return False
 
     def _persist[T](self, start: Callable[[], Call[T]]) -> Call[T]:
-        """Run a call, and wait where a rate limit refuses it."""
+        """Run the call that ``start`` makes, and wait where a rate limit refuses it. A call pauses
+        by yielding seconds, which is all that the innermost function supplies."""
         return paced(self._scope, lambda: within_rate(start(), lambda seconds, _: [seconds]))
 
 

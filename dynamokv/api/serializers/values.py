@@ -257,19 +257,19 @@ class CborSerializer:
                 raise _Oversized(len(value))
             data = _dumps(value)
         else:
-            found = _Survey()
-            found.bytes_max, found.shape, found.known = bytes_max, bytearray(), {}
-            found.keeps_details = keeps_details
-            if (size := _check(value, 0, found)) > bytes_max:
+            survey = _Survey()
+            survey.bytes_max, survey.shape, survey.known = bytes_max, bytearray(), {}
+            survey.keeps_details = keeps_details
+            if (size := _check(value, 0, survey)) > bytes_max:
                 raise _Oversized(size)
-            if found.is_plain and not (found.shape and _LISTS_NEED_TABLE):
+            if survey.is_plain and not (survey.shape and _LISTS_NEED_TABLE):
                 data = _dumps(value)
-            elif found.has_details:
-                return _dump_with_details(value, found.shape)
+            elif survey.has_details:
+                return _dump_with_details(value, survey.shape)
             else:
                 data = _dumps(value, encoders=_ENCODERS)
-                if b"1" in found.shape:
-                    return data + _with_length(_packed(found.shape)) + _DEFAULT_WITH_TUPLES
+                if b"1" in survey.shape:
+                    return data + _with_length(_packed(survey.shape)) + _DEFAULT_WITH_TUPLES
         return data + _DEFAULT if len(data) <= _MARKED_BYTES_MAX else data
 
     def loads(self, data: bytes, /) -> object:

@@ -1,4 +1,9 @@
-"""The blocking bucket of sets. Its base class is generated from ``AsyncSetBucket``."""
+"""The blocking bucket of sets. It inherits most methods from a generated base class, which has
+copies of the methods of ``AsyncSetBucket`` without ``await``.
+
+``_scope`` has the bucket's settings, and ``_session`` is its connection to the ring. ``_run`` takes
+a *call*, a generator that yields requests, and blocks until the call has its result.
+"""
 
 from __future__ import annotations
 

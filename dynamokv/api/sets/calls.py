@@ -2,7 +2,11 @@
 
 A set is one value of an ordinary key. Concurrent changes leave siblings, each of which is a whole
 set. So a read fetches the key's whole record, and merges the siblings (``stored.py``). A key whose
-merged set is empty counts as missing.
+merged set is empty counts as missing. The merged ``SetState`` has the encoded ``items``, and the
+``adds`` that have brought them; an empty set has no adds.
+
+The calls are generators that yield requests, and receive their replies. ``scope`` has the settings
+of the bucket.
 
 Rule: items are equal as in a Python set, whatever their encoding (``matching.py``).
 """
@@ -55,6 +59,7 @@ def contains(
     """Whether the set of a key has an item."""
     wanted = encode_items([item], scope.serializer, scope.catalogs.is_upgrading)
     items = (yield from _state(scope, key, consistency, timeout)).items
+    # An equal item may be stored with other bytes, as 1.0 is for 1. ``forms_of`` finds those.
     return wanted[item] in items or bool(forms_of(wanted, items, scope.serializer))
 
 

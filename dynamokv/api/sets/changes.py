@@ -11,6 +11,9 @@ includes the waiting changes in its put (group commit). Such a put is a *shared*
 A set keeps its items under the random ids of their adds, and also lists the ids of its ``recent``
 adds. By those ids, a caller can find out whether a put without an answer was applied.
 
+The methods that return a ``Call`` are generators for a driver. They yield a request and receive its
+reply, or yield the seconds of a pause.
+
 Rules:
     - A change is written even if the read shows its result already, as for the add of an item that
       is there. That result may come from a write that only one replica has, and an add has to win
@@ -390,6 +393,7 @@ class SetChange:
         return is_alike and self._scope.serializer is other._scope.serializer
 
     def _new_put(self, found: stored.StoredSet, context: bytes, changes: list[SetChange]) -> _Put:
+        """The put that replaces the set ``found`` by the set with these changes."""
         after = self._applied(found.state, changes)
         value = stored.encode(after)
         options = self._options
@@ -408,6 +412,7 @@ class SetChange:
             state = state._replace(adds={})
         added = {item: data for it in reversed(changes) for item, data in it._added.items()}
         removed = {item: data for it in changes for item, data in (it._removed or {}).items()}
+        # The stored items that equal an added or removed one, each by its stored bytes.
         replaced = forms_of(removed | added, state.items, self._scope.serializer)
         for data, item in reversed(replaced.items()):
             if item in added:

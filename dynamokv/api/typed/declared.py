@@ -76,6 +76,7 @@ class DeclaredType:
         return [around | {"schema": it} for it in self._schemas]
 
     def _choices(self, value: object) -> Iterator[Any]:
+        """The innermost schemas that may describe this value."""
         for schema in self._schemas:
             yield from self._unwrapped(schema, value)
 

@@ -207,6 +207,6 @@ def _fields_of(schema: Any) -> dict[str, Any]:
 
 
 def _is_empty_by_default(schema: Any) -> bool:
-    default = schema.get("default", schema)
+    default = schema.get("default", schema)  # the schema itself stands for "no default value"
     is_empty = default is None or (isinstance(default, _EMPTY) and not default)
     return is_empty or schema.get("default_factory") in _EMPTY

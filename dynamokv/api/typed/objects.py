@@ -9,6 +9,8 @@ This file walks three forms of a value together:
 - ``plain`` consists of the dicts and lists to which the class converts that object.
 - ``stored`` consists of the dicts and lists from which the object was read.
 
+``declared`` is the declared type of the part that the walk has reached.
+
 An *object* is a model, a data class or a ``TypedDict``. Its *route* leads to it from the nearest
 object around it, by field names and keys. All items of a list or set have the same route.
 
@@ -210,6 +212,7 @@ def _unknown_in(
     paths += [(name, [name]) for name in own]
     unknown = {}
     for name, part in stored.items():
+        # The fields that read from this stored part, each with the rest of its path.
         tails = [(field, path[1:]) for field, path in paths if path[0] == name]
         first = _first_path(names.get(name, []), stored)
         is_in_place = len(first) > 1 and first[0] == name  # the field is read from within itself

@@ -72,7 +72,7 @@ def outline_of(value: object, items_max: float = ITEMS_MAX) -> Outline | None:
     """
     columns: list[list[Any]] = []
     is_plain = True
-    room = min(items_max, ITEMS_MAX)
+    room = min(items_max, ITEMS_MAX)  # how many more parts the value may have
     # A level is kept in groups, such as the values of one field. Most groups have one class.
     level: list[list[Any]] = [[value]]
     for _ in range(VALUE_DEPTH_MAX):

@@ -1,5 +1,8 @@
 """Descriptions of errors that name fields and types, but no values, which may be secret.
 
+A typed bucket (one with ``type=``) validates its values with pydantic, whose errors quote their
+input. The bucket's own errors use ``describe`` instead, because they may end up in logs.
+
 Rules:
     - A validator of the application may quote the value in its message. So only those parts of the
       message are shown that are string literals of the function which raised it. For ``f"bad token

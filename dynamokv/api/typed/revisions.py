@@ -37,7 +37,8 @@ def may_lack_fields(serializer: Serializer) -> TypeGuard[TypedSerializer]:
 
 
 def remember(typed: TypedSerializer, name: bytes, token: int | bytes, stored: list[bytes]) -> None:
-    """Note the stored values that a read has found with this version or context."""
+    """Note the stored values that a read has found in the key with the storage name ``name``.
+    ``token`` is the version or the context of that read."""
     if sum(map(len, stored)) <= RECENT_BYTES_MAX:
         if len(typed.recent) >= RECENT_READS_MAX:
             typed.recent.clear()  # one step, which is safe among threads

@@ -14,6 +14,11 @@ that object's unknown fields. For each new object, the first rule that applies d
    field is called ``id`` or ends in ``_id``.
 5. Its class has no identifier, and it has the same position in a list of the same length.
 
+Each object is a ``StoredObject``, a node in the tree of its value. Its ``plain`` form is the dict
+that its class makes of it, and its ``kind`` stands for that class. Its ``route`` is the field names
+and keys that lead to it from its parent object. All items of one list or set have the same route,
+and differ in ``position``.
+
 Rules:
     - Objects of different classes are never paired.
     - If an item with unknown fields is gone, and a new item may or may not be its changed copy, the
@@ -130,12 +135,12 @@ class _Pairing:
 
     def _pair_children(self, new: StoredObject, old: StoredObject) -> Pairs:
         """Pair the children of two objects, by the rules 2 to 5 at the top of this file."""
-        news = [it for it in new.children() if id(it.value) not in self._by_identity]
+        unpaired_new = [it for it in new.children() if id(it.value) not in self._by_identity]
         placed = {(it.kind, it.route): it for it in old.children() if not it.is_item}
-        found = {it: other for it in news if (other := placed.get((it.kind, it.route)))}
-        taken = {*found.values()}
-        news = [it for it in news if it not in found]
-        olds = [
+        paired = {it: other for it in unpaired_new if (other := placed.get((it.kind, it.route)))}
+        taken = {*paired.values()}
+        unpaired_new = [it for it in unpaired_new if it not in paired]
+        unpaired_old = [
             it for it in old.children() if id(it.value) not in self._present and it not in taken
         ]
         identifiers = _identifiers(old)
@@ -163,21 +168,21 @@ class _Pairing:
             lambda it: (it.route, it.position) if is_positional(it) else it,
         ]
         for key in keys:
-            if not (news and olds):
-                return found
+            if not (unpaired_new and unpaired_old):
+                return paired
             waiting = defaultdict[Hashable, deque[StoredObject]](deque)
-            for it in olds:
+            for it in unpaired_old:
                 waiting[it.kind, key(it)].append(it)
-            for it in news:
+            for it in unpaired_new:
                 if equals := waiting.get((it.kind, key(it))):
-                    found[it] = equals.popleft()
-            news = [it for it in news if it not in found]
-            olds = [it for equals in waiting.values() for it in equals]
-        for gone in filter(_has_unknown, olds):
+                    paired[it] = equals.popleft()
+            unpaired_new = [it for it in unpaired_new if it not in paired]
+            unpaired_old = [it for equals in waiting.values() for it in equals]
+        for gone in filter(_has_unknown, unpaired_old):
             is_told_apart = gone.kind in identifiers or is_positional(gone)
-            if any(_may_be_changed(gone, it, is_told_apart) for it in news):
+            if any(_may_be_changed(gone, it, is_told_apart) for it in unpaired_new):
                 raise self._refusal(gone)
-        return found
+        return paired
 
     def _refusal(self, item: StoredObject) -> InvalidValue:
         path = tuple(item.position if it in (IN_LIST, IN_SET) else it for it in item.route)

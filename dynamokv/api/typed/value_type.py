@@ -92,9 +92,9 @@ class ValueType:
         return bool(_WITH_FIELDS.search(repr(self.schema)))
 
     def measure(self, value: object, repeats_max: float) -> Outline | None:
-        """The outline of a value, for ``check``. Raises ``ValueTooLarge`` if converting the value
-        would repeat more than ``repeats_max`` items, because pydantic copies a shared part for each
-        reference."""
+        """The *outline* of a value, a summary by which ``check`` can compare it quickly; None if it
+        has none. Raises ``ValueTooLarge`` if converting the value would repeat more than
+        ``repeats_max`` items, because pydantic copies a shared part for each reference."""
         with ignoring(Exception):  # a field may be missing, or be computed
             if outline := outline_of(value, repeats_max):
                 return outline

@@ -1,4 +1,8 @@
-"""Watches of the blocking and the asyncio API. They differ only in how they wait."""
+"""What ``kv.watch(key)`` returns, in the blocking and the asyncio API. ``kv.wait`` uses it too.
+
+The two classes differ only in how they wait. Their shared work is the generator ``_next``, which
+yields what it waits for. ``run`` drives it on a thread, and ``run_async`` in a task.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +55,7 @@ class BaseWatch[E](BaseReceiver):
     def _next(self, seconds: float | None) -> Call[E | None]:
         """The entry of the next state after ``_seen``; None if none comes within these seconds."""
         watcher = self._running()
+        # ``_wait`` passes a future to ``begin``, and returns what the watcher sets it to.
         begin = partial(watcher.wait, self._seen, seconds)
         result: WatchedState | None = yield from self._wait(watcher.scheduler, begin)
         if result is None:

@@ -115,8 +115,8 @@ class Watcher(abc.ABC):
         self._name = scope.name(key)
         self._now = scope.clock.monotonic
         self._silence_max = SILENT_SECONDS + scope.budget_ms / 1000
-        self._keys: WatchedKeys | None = None
-        self._latest: tuple[bytes, bytes] | None = None
+        self._keys: WatchedKeys | None = None  # the process's watches; None unless this one listens
+        self._latest: tuple[bytes, bytes] | None = None  # the last reported record, and its seal
         self._subscription: PollSubscription | None = None
         self._callers: list[_WaitingCaller] = []
 
