@@ -1,4 +1,10 @@
-"""Clients, which own no data: ``Client``, ``AsyncClient``, and ``connect``."""
+"""Clients, which own no data: ``Client``, ``AsyncClient``, and ``connect``.
+
+This file only loads a client's settings, and opens and closes its connection. ``get``, ``put`` and
+the other calls are inherited from the ``...ClientRole`` classes. They use ``_scope``, the defaults
+for calls, and ``_session``, the connection. A blocking client runs that connection on a thread of
+its own, and an asyncio client on the application's event loop.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""Members: ``Node``, ``AsyncNode``, ``join`` and ``join_async``."""
+"""Members: ``Node``, ``AsyncNode``, ``join`` and ``join_async``.
+
+This file loads a member's settings, starts and stops it, and reports on it. ``get``, ``put`` and
+the other calls are inherited from the ``...MemberRole`` classes. They use ``_scope``, the defaults
+for calls, and ``_session``, which owns the *runtime*: the running member on its event loop. The
+session's ``view`` calls a function with the runtime on that loop, and returns the result.
+
+With the setting ``shared``, the processes of a host share one member. The runtime of each is then a
+*worker*, which passes its requests to that member.
+"""
 
 from __future__ import annotations
 
@@ -97,11 +106,11 @@ class RealMember(MemberRole):
         # Arguments that were not given come from the URL, the environment, the file and defaults.
         named = {"seeds": seeds, "data_dir": data_dir, "cluster": cluster, "zone": zone}
         explicit = given({**named, "weight": weight, "config": config})
-        self.config, in_url = load_member(address, {**explicit, **overrides})
+        self.config, timeout_in_url = load_member(address, {**explicit, **overrides})
         # ``is`` tells the default from an equal number that the caller passed. The timeout in the
         # URL counts only if the caller passed none.
         if timeout is JOIN_SECONDS:
-            timeout = in_url or timeout
+            timeout = timeout_in_url or timeout
         self._scope = scope_of(self.config)
         self._set_up(calls.milliseconds("timeout", timeout) / 1000)
         self._scope.catalogs.follow(self._session)

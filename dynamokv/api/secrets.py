@@ -1,4 +1,7 @@
-"""Secrets for applications and the command line."""
+"""``new_secret`` and ``public_key``, for applications and the command line.
+
+A process derives from its *secret* the key pair that encrypts and authenticates its connections.
+"""
 
 from __future__ import annotations
 
