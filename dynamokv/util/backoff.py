@@ -1,4 +1,5 @@
-"""Exponential backoff. It only computes pauses, so the core can use it too."""
+"""Exponential backoff. It only computes pauses, and never sleeps, so the protocol's state machines,
+which do no I/O, can use it too."""
 
 
 class Backoff:

@@ -70,6 +70,7 @@ def take(count: int) -> list[int]:
 
 
 def give_back(taken: list[int]) -> None:
+    """Close the descriptors that ``take`` has opened, and empty the list."""
     while taken:
         os.close(taken.pop())
 
