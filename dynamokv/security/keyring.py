@@ -87,7 +87,8 @@ class Keyring:
         self.adopt(pairs, authorized)
 
     def adopt(self, pairs: Sequence[KeyPair], authorized: Mapping[bytes, KeyRole] | None) -> None:
-        """Replace the keys, except for ``own``, with which this process listens."""
+        """Replace the keys, except for ``own``, with which this process listens. ``authorized`` is
+        None if all processes share their secret: the keys of ``pairs`` are then the members'."""
         if authorized is None:
             authorized = dict.fromkeys([pair.public for pair in pairs], KeyRole.MEMBER)
             self.keys_to_try = tuple(ConnectionKeys(pair.public, pair) for pair in pairs)
