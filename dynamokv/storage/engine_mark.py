@@ -35,18 +35,18 @@ def read_mark(directory: Path) -> str | None:
     """
     path = directory / ENGINE_MARK
     try:
-        found = _LINE.fullmatch(path.read_bytes())
+        match = _LINE.fullmatch(path.read_bytes())
     except OSError:
         return None
-    if found is None or zlib.crc32(found["text"]) != int(found["checksum"], 16):
+    if match is None or zlib.crc32(match["text"]) != int(match["checksum"], 16):
         return None
-    version = int(found["version"])
+    version = int(match["version"])
     if version > VERSION:
         raise CorruptionError(
             f"{path} has format version {version}, and this release reads {VERSION}: start "
             "the newer release of dynamokv"
         )
-    return found["name"].decode(errors="replace")
+    return match["name"].decode(errors="replace")
 
 
 def write_mark(directory: Path, name: str) -> None:

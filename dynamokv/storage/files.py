@@ -130,8 +130,8 @@ class RealFiles:
         # Only the file system types in ``LOCAL`` open a cached path without I/O. Finding out the
         # type may need I/O too. So use the type in ``_last_read``, which a thread that may wait has
         # noted, if that is for the same directory.
-        known, kind = self._last_read
-        if directory != known or kind not in LOCAL:
+        last_directory, kind = self._last_read
+        if directory != last_directory or kind not in LOCAL:
             raise WouldBlock
         return RealReadFile(open_cached(str(path)), kind)
 
@@ -244,6 +244,7 @@ class RealAppendFile:
 
     def __init__(self, path: Path) -> None:
         self._descriptor = open_private(path, os.O_WRONLY | os.O_APPEND)
+        # Whether one system call can both write and sync; None until ``append_synced`` has checked.
         self._writes_through: bool | None = None
 
     def append(self, data: bytes) -> None:
@@ -356,7 +357,7 @@ class DirectoryLock:
 
     def __init__(self, directory: Path, *, labelled: bool = True) -> None:
         path = directory / LOCK_NAME
-        self._origin = forks.origin()
+        self._origin = forks.origin()  # its ``is_inherited`` is true in a forked child
         locked_directories.add(os.path.realpath(directory))
         try:
             self._descriptor = open_private(path, os.O_RDWR)

@@ -45,7 +45,7 @@ class MemoryEngine:
         self.rows: dict[bytes, bytes] = {} if rows is None else rows
         self.size_bytes = sum(len(key) + len(value) for key, value in self.rows.items())
         self._keys = SortedKeys(self.rows)
-        self._scans = OpenScans(self.rows)
+        self._scans = OpenScans(self.rows)  # saves changed rows for the unfinished scans
 
     def get(self, key: bytes) -> bytes | None:
         """The value, or ``None``."""

@@ -47,8 +47,8 @@ class OpenScans:
         is false if there are none. ``keys`` yields the keys of that range in order, lazily."""
         first = [*islice(keys, SLICE_KEYS)]
         if len(first) < SLICE_KEYS:
-            found = _present(_read(self._rows, first).items())
-            return [found] if found else []
+            rows = _present(_read(self._rows, first).items())
+            return [rows] if rows else []
         snapshot = _Snapshot(self._rows, start, end)
         self.open.add(weakref.ref(snapshot, self.open.discard))
         return filter(None, snapshot.slices(chain(first, keys)))
@@ -79,14 +79,14 @@ class _Snapshot:
 
     def slices(self, keys: Iterator[bytes]) -> Iterator[list[Row]]:
         while self._start < self._end:
-            some = [*islice(keys, SLICE_KEYS)]
-            following = some[-1] + b"\0" if some else self._end
-            found = _read(self._rows, some)
+            slice_keys = [*islice(keys, SLICE_KEYS)]
+            slice_end = slice_keys[-1] + b"\0" if slice_keys else self._end
+            rows = _read(self._rows, slice_keys)
             # A row that has been deleted since may be missing from ``keys``.
-            for key in chain.from_iterable(self._saved_keys.slices(self._start, following)):
-                found[key] = self._saved[key]
-            self._start = following
-            yield sorted(_present(found.items()))
+            for key in chain.from_iterable(self._saved_keys.slices(self._start, slice_end)):
+                rows[key] = self._saved[key]
+            self._start = slice_end
+            yield sorted(_present(rows.items()))
 
 
 def _read(rows: Rows, keys: list[bytes]) -> dict[bytes, object]:

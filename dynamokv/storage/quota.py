@@ -83,14 +83,14 @@ def allocatable(directory: Path, wanted_bytes: int) -> int | None:
         descriptor = os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600)
     except OSError:
         return None
-    found = 0
+    granted = 0
     step = wanted_bytes // STEPS + 1
     try:
-        while found < wanted_bytes:
-            os.posix_fallocate(descriptor, found, step)
-            found += step
+        while granted < wanted_bytes:
+            os.posix_fallocate(descriptor, granted, step)
+            granted += step
     except OSError as error:
-        return found if error.errno in FULL else None
+        return granted if error.errno in FULL else None
     finally:
         with suppress(OSError):  # A process that was forked meanwhile keeps the file open.
             os.ftruncate(descriptor, 0)
@@ -149,17 +149,17 @@ class Quota:
         if self.bytes == inf and not refusals and are_quotas_off(self._directory):
             ahead_bytes = min(ahead_bytes, SMALL_PROBE_BYTES)
         wanted = int(min(ahead_bytes, headroom_bytes, self._free_bytes() / 2))
-        found = allocatable(self._directory, wanted)
+        granted = allocatable(self._directory, wanted)
         files_bytes = self._files_bytes()
         self._due_at = now + PROBE_SECONDS
-        if found is not None and found < wanted <= self._free_bytes():
+        if granted is not None and granted < wanted <= self._free_bytes():
             # The probe got less than it wanted, although the volume has room: it met the quota.
-            self.bytes = files_bytes + found
+            self.bytes = files_bytes + granted
         elif was_refused:
             # The probe met no quota, but a refused write shows that the files are at one.
             self.bytes = files_bytes
             self._due_at = now + REFUSAL_SECONDS
-        elif found is None or files_bytes + found > self.bytes:
+        elif granted is None or files_bytes + granted > self.bytes:
             # The probe went beyond the known quota, or cannot be tried. So forget that quota.
             self.bytes = inf
         # While a quota is known, the next probe waits for ``_due_at`` or a refused write.

@@ -193,11 +193,13 @@ class RocksDBEngine:
         """
         try:
             while True:
-                held = self._before_batch
-                value: bytes | None = self._db.get(key) if held is None else held.get(key)
+                before_batch = self._before_batch
+                value: bytes | None = (
+                    self._db.get(key) if before_batch is None else before_batch.get(key)
+                )
                 # If a batch began or ended meanwhile, the value may be from an unsynced batch, so
                 # read again.
-                if self._before_batch is held:
+                if self._before_batch is before_batch:
                     return value
         except Exception as error:
             raise self._read_error(error) from error
@@ -219,12 +221,12 @@ class RocksDBEngine:
             return iter(())
         try:
             while True:
-                held = self._before_batch
+                before_batch = self._before_batch
                 reader = RangeReader(
                     self._db, start, end, self._directory, reverse=reverse, is_short=is_short
                 )
-                before = held.rows(start, end) if held is not None else []
-                if self._before_batch is held:
+                earlier_rows = before_batch.rows(start, end) if before_batch is not None else []
+                if self._before_batch is before_batch:
                     break
             with self._scans_lock:
                 if self._failure == CLOSED:
@@ -233,12 +235,13 @@ class RocksDBEngine:
                 self._scans.add(reader)
         except Exception as error:
             raise self._read_error(error) from error
-        if not before:
+        if not earlier_rows:
             return self._all_rows(reader)
         # The reader may see a batch that is not synced yet. For the keys of that batch, yield the
         # values from before it.
         rows = newest_rows(
-            [before[::-1] if reverse else before, self._all_rows(reader)], reverse=reverse
+            [earlier_rows[::-1] if reverse else earlier_rows, self._all_rows(reader)],
+            reverse=reverse,
         )
         return ((key, value) for key, value in rows if value is not None)
 
@@ -261,7 +264,7 @@ class RocksDBEngine:
         ``corrupt_reads`` counts the reads that have met damage since the store was opened. RocksDB
         does not repair such damage."""
         try:
-            found = {
+            properties = {
                 name: self._db.property_int_value(f"rocksdb.{theirs}") or 0
                 for name, theirs in PROPERTIES.items()
             }
@@ -269,9 +272,9 @@ class RocksDBEngine:
             raise self._read_error(error) from error
         counts = dict(_COUNT.findall(self._options.get_statistics() or ""))
         return {
-            **found,
+            **properties,
             **{name: int(counts.get(theirs, 0)) for name, theirs in COUNTERS.items()},
-            "storage_bytes": found["table_bytes"] + _log_bytes(self._directory),
+            "storage_bytes": properties["table_bytes"] + _log_bytes(self._directory),
             "syncs": self._syncs,
             "stalls": self._stalls,
             "corrupt_reads": self._corrupt_reads,

@@ -1,5 +1,8 @@
 """Checkpoint: a consistent copy of an open store. SSTables are hard-linked, logs are copied.
 
+A plain copy of the directory would race with compactions, which delete files. The *manifest* is the
+file that lists a store's SSTables, and the copy gets a new one.
+
 The file ``CURRENT``, which names the manifest, is written last. So an interrupted checkpoint cannot
 be opened as a store that silently lacks data: the engine refuses it.
 """

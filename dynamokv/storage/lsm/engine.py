@@ -22,6 +22,11 @@ The engine's parts:
 ``space``           says when the store is full, and when to purge overwritten rows
 =================== =====================================================================
 
+A *head* is the first bytes of a large value, which SSTables also store apart for cheap reads. A key
+range whose SSTable block was damaged is *lost*, or in *quarantine*: reads of it fail until ``heal``
+is called, or its keys are written again. In look-ups, ``MISSING`` means "not here", and ``None`` is
+a deletion marker.
+
 Callers may use threads as ``ports.StorageEngine`` describes. The engine also has three threads of
 its own for background jobs.
 """
@@ -139,10 +144,11 @@ class LSMEngine:
         self._lock: ProcessLock | None = None
         self.wal = WriteAheadLog(self._files, directory, salt)
         self.log = self.wal.writer
+        # The size at which the manifest is rewritten: sooner in a store with little spare room.
         manifest_bytes = min(MANIFEST_BYTES_MAX, int(room.headroom_bytes / 32))
         self.manifest = Manifest(self._files, directory, salt, manifest_bytes)
         self.store = TableStore(self._files, directory, options, self.manifest, self.log.stop)
-        self._get_cached = self.store.rows.get
+        self._get_cached = self.store.rows.get  # of the row cache; ``view.rows`` is the memtable
         self._closed = self._fenced = False  # by ``close``, and by ``fence``
         # The key of the row that a member must write before it can serve; None once it is applied.
         self._start_key = room.start_key
@@ -474,6 +480,7 @@ class LSMEngine:
         if self.space.full is not None:
             # Raises if repair would bring cache entries far beyond the limit of a full store.
             self.space.check_cache_entries(batch)
+        # The write that a member needs in order to start must not wait for a compaction.
         if self._start_key is not None and self._start_key in dict(batch):
             self._make_room_to_start()
         elif self.write_stall.is_on(self.store.view):

@@ -66,8 +66,8 @@ def purge_of(tree: LevelTree, table: TableMeta) -> Purge:
     """The job that rewrites a table without its garbage."""
 
     def overlaps(runs: Runs) -> Runs:
-        found = (overlapping(run, table.first_key, table.last_key) for run in runs)
-        return tuple(filter(None, found))
+        parts = (overlapping(run, table.first_key, table.last_key) for run in runs)
+        return tuple(filter(None, parts))
 
     level, newer, older = _position(tree, table)
     return Purge(table, level, overlaps(newer), overlaps(older))
@@ -126,7 +126,7 @@ def _share(
 ) -> float:
     """The share of samples that are garbage once these memtables are flushed, or that ``also``
     accepts."""
-    found = 0
+    counted = 0
     verdicts: dict[tuple[int, bytes], bool] = {}  # a large row is drawn many times
     for table, place in _samples(view, tables, samples):
         key, size_bytes = table.key_at(place)
@@ -134,8 +134,8 @@ def _share(
             is_unseen = _is_unseen(view, memtables, table, key, is_marker=size_bytes is None)
             verdicts[row] = is_unseen or (also is not None and also(table.row_at(place)))
         if verdicts[row]:
-            found += 1
-    return found / samples
+            counted += 1
+    return counted / samples
 
 
 def _samples(view: View, tables: Sequence[TableMeta], total: int) -> Iterator[tuple[Table, float]]:

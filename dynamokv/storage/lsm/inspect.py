@@ -1,5 +1,9 @@
 """File inspection: prints any file of a store as text, for ``dynamokv inspect``.
 
+A store has three kinds of numbered file: write-ahead logs, whose records are batches of rows;
+SSTables; and manifests, whose records are *edits* of the list of SSTables. A *sequence* is the
+number of a record, and a *salt* seeds a file's checksums.
+
 No file is opened for writing, so inspection is safe on a store in use.
 """
 
@@ -66,8 +70,8 @@ def inspect(path: Path, *, rows: bool = False) -> Iterator[str]:
         yield f"{name}: {len(data)} bytes, kept free for the manifest"
     elif name == SYNCED:
         sequence, damaged = decode_mark(data)
-        found = ", damage not acknowledged" if damaged else ""
-        yield f"{name}: log records below {sequence} were on the disk{found}"
+        note = ", damage not acknowledged" if damaged else ""
+        yield f"{name}: log records below {sequence} were on the disk{note}"
     else:
         yield from _numbered(path, data, rows)
 
@@ -213,15 +217,15 @@ def _blocks(file: TableFile, rows: bool) -> Iterator[str]:
         offset = index.offsets[block]
         end = index.offsets[block + 1]
         try:
-            found = decode_block(file.read_block(index, block))
+            block_rows = decode_block(file.read_block(index, block))
         except TableDamaged as error:
             yield f"{DAMAGE}: block {block} to {_shown(index.last_keys[block])}: {error.reason}"
             continue
-        yield f"block {block} at {offset}: {end - offset} bytes, {len(found)} rows, " + (
+        yield f"block {block} at {offset}: {end - offset} bytes, {len(block_rows)} rows, " + (
             f"to {_shown(index.last_keys[block])}"
         )
         if rows:
-            yield from map(_row, found)
+            yield from map(_row, block_rows)
 
 
 def _row(row: Row) -> str:

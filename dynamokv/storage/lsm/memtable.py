@@ -70,20 +70,20 @@ class Memtable:
         self._sorted: dict[bytes, list[bytes]] = {}  # each group as a reader has last sorted it
         self._prefixes: list[bytes] = []  # sorted, as of the last reader
         self._overflow = SortedKeys(self.rows)  # the keys that are in no group
-        self._scans = OpenScans(self.rows)
+        self._scans = OpenScans(self.rows)  # saves overwritten rows for the unfinished scans
 
     def apply(self, batch: Sequence[Row]) -> None:
         """Make the rows of a batch visible, one after the other."""
         if self._scans.open:
             self._scans.save(batch)
         rows = self.rows
-        added = 0
+        added_bytes = 0
         for key, value in batch:
             # For a known key, only the difference of the values counts.
             if key in rows:
-                added -= len(rows[key] or b"")
+                added_bytes -= len(rows[key] or b"")
             else:
-                added += ROW_OVERHEAD_BYTES + len(key)
+                added_bytes += ROW_OVERHEAD_BYTES + len(key)
                 # Add the key to its list before the dict. Otherwise a scan in another thread could
                 # miss a row that a get has already returned.
                 if len(group := self._groups[key[:PREFIX_BYTES]]) < GROUP_KEYS:
@@ -92,10 +92,10 @@ class Memtable:
                     self._overflow.add(key)
             rows[key] = value
             if value is not None:
-                added += len(value)
+                added_bytes += len(value)
             else:
                 self.deletions += 1
-        self.size_bytes += added
+        self.size_bytes += added_bytes
 
     def scan(self, start: bytes, end: bytes) -> Iterable[list[Row]]:
         """Rows with start <= key < end in key order, as of this call, a slice at a time. Includes
@@ -127,9 +127,9 @@ class Memtable:
             prefixes = self._prefixes = sorted(dict.copy(self._groups))
         near = prefixes[bisect_left(prefixes, start[:PREFIX_BYTES]) : bisect_left(prefixes, end)]
         for prefix in reversed(near) if reverse else near:
-            known = self._sorted.get(prefix, [])
-            if new := self._groups[prefix][len(known) :]:
+            in_order = self._sorted.get(prefix, [])
+            if new := self._groups[prefix][len(in_order) :]:
                 # Sorting a sorted list with a short tail takes one pass.
-                known = self._sorted[prefix] = sorted(known + new)
-            keys = known[bisect_left(known, start) : bisect_left(known, end)]
+                in_order = self._sorted[prefix] = sorted(in_order + new)
+            keys = in_order[bisect_left(in_order, start) : bisect_left(in_order, end)]
             yield keys[::-1] if reverse else keys

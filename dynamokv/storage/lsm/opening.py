@@ -168,6 +168,7 @@ class Opening:
         self.files_damaged = len({fault.file for fault in faults}) + len(missing) + len(damaged)
         has_earlier_loss = tree.lost or tree.forgot or mark.damaged
         self.forgot = bool(self.files_damaged or logs.cut_bytes or has_earlier_loss)
+        # Nothing at all could be read, so the disk may only be failing for the moment.
         if not (tables or damaged or logs.rows) and any(fault.unreadable for fault in faults):
             raise self._unreadable_store(faults)
         self._report(tree, faults, missing, damaged, logs)
@@ -182,7 +183,7 @@ class Opening:
             unknown = without_known(lost, tree, meta.number, tables)
             tree = tree.apply(TreeEdit(removed=(meta.number,), lost=tuple(unknown)))
         # The file of a lost range may have been put back since. It is kept for inspection, too.
-        kept = {lost.file for lost in tree.lost} & set(self._names)
+        to_keep = {lost.file for lost in tree.lost} & set(self._names)
         try:
             tree = self._flush(tree, tables, logs)
         except DiskFull:
@@ -192,10 +193,10 @@ class Opening:
         else:
             self._start_new_log(tree, tables, logs)
             names = {fault.file for fault in faults} | {error.file for error in damaged}
-            kept = self._folder.set_aside(sorted((names | kept) - {CURRENT}))
+            to_keep = self._folder.set_aside(sorted((names | to_keep) - {CURRENT}))
         names_now = self._files.list_dir(self._directory)
         self.set_aside = tuple(name for name in names_now if name.endswith(DAMAGED))
-        self._delete_obsolete(self._store.view.tree, kept)
+        self._delete_obsolete(self._store.view.tree, to_keep)
         self._store.manifest.keep_reserve()
 
     # Reading.

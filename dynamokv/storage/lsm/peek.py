@@ -47,6 +47,7 @@ class ClosedStore:
 
     @cached_property
     def _logged(self) -> dict[bytes, bytes | None]:
+        """The rows of the write-ahead logs that are in no SSTable yet; None marks a deletion."""
         tree = self._tree
         logs = numbers_of(FileType.WAL, self._names)
         unflushed = [number for number in logs if number >= tree.log_number]

@@ -28,18 +28,18 @@ def without_known(
     newer tables are unreadable or hold too many keys, the range stays whole, and is marked as
     ``mixed``: it has both lost and readable keys."""
     newer = [tables[meta.number] for meta in newer_than(tree, number) if meta.number in tables]
-    left: list[LostRange] = []
+    quarantined: list[LostRange] = []
     for whole in lost:
         try:
             known = _keys(newer, whole)
         except TableDamaged, OSError:
             known = None
         if known is None:
-            left.append(replace(whole, mixed=True))
+            quarantined.append(replace(whole, mixed=True))
         else:
             # The ranges between the known keys, as many as the bound has room for.
-            left += around(whole, known, room=KNOWN_MAX - len(tree.lost) - len(left))
-    return left
+            quarantined += around(whole, known, room=KNOWN_MAX - len(tree.lost) - len(quarantined))
+    return quarantined
 
 
 def _keys(tables: Iterable[Table], lost: LostRange) -> list[bytes] | None:

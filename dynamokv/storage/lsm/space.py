@@ -406,28 +406,33 @@ class Space:
             view = self._store.view
             # While this stays the same, so does the garbage, and the last estimate still holds.
             state = (written, view.active.size_bytes, view.tree)
-            files = self._storage_bytes()
-            cache_bytes = self._cache_bytes(files)
-            if files + needed_bytes < cache_bytes * NEAR and not always_estimates:
+            files_bytes = self._storage_bytes()
+            cache_bytes = self._cache_bytes(files_bytes)
+            if files_bytes + needed_bytes < cache_bytes * NEAR and not always_estimates:
                 # There is much room, so the garbage may count as data.
-                data = float(files)
+                data_bytes = float(files_bytes)
                 self._measured_state = None
             elif self._measured_state == state and not needed_bytes:
-                data = self._measured_bytes
+                data_bytes = self._measured_bytes
             else:
-                data = self._measured_bytes = min(files, self._estimate_data_bytes())
+                data_bytes = self._measured_bytes = min(files_bytes, self._estimate_data_bytes())
                 self._measured_state = state
-                self._purge_if_too_large(data, files, needed_bytes, cache_bytes)
-            used = data if self._room.is_enforced else max(data, files - headroom / 2)
+                self._purge_if_too_large(data_bytes, files_bytes, needed_bytes, cache_bytes)
+            used = (
+                data_bytes
+                if self._room.is_enforced
+                else max(data_bytes, files_bytes - headroom / 2)
+            )
             self._written_bytes = written
             self._replaced_bytes = 0
-            self._files_offset = files - written
+            self._files_offset = files_bytes - written
             self._used_offset = used - written
-            self._data_offset = data - written
+            self._data_offset = data_bytes - written
+            # If the volume does not set the limit, the store counts as having all of it.
             total, capacity = self._volume or (1, 1)
             # ``judge`` adds whether the volume is *crowded*: other programs have made the bound
             # small.
-            self.cache_bound = self._crowding.judge(data, cache_bytes, capacity / total)
+            self.cache_bound = self._crowding.judge(data_bytes, cache_bytes, capacity / total)
             full = self.bound if used >= limit else None
             if self.full != full:
                 self.full = full
@@ -480,7 +485,7 @@ class Space:
         """Estimate the garbage if that is due and the store has changed, and ask for a purge if
         there is enough. ``is_quiet``: writes have paused."""
         files_bytes = self._storage_bytes()
-        seconds = now - self._estimated_at
+        since_estimate = now - self._estimated_at
         interval = min(files_bytes // ESTIMATED_BYTES_PER_SECOND, ESTIMATE_SECONDS_MAX)
         if self._moves != self._store.moves:  # a partition has moved in or out
             self._moves = self._store.moves
@@ -488,7 +493,7 @@ class Space:
         if not is_quiet:
             interval = max(interval, TRAFFIC_ESTIMATE_SECONDS)
         is_moving = not is_quiet and now < self._moved_at + MOVE_SECONDS
-        if self._jobs.is_purging or is_moving or seconds < interval:
+        if self._jobs.is_purging or is_moving or since_estimate < interval:
             return
         view = self._store.view
         written = self._log.written_bytes
@@ -508,7 +513,7 @@ class Space:
             )
         elif state != self._estimated_state:
             # Any other change: count only the garbage that compactions will not soon remove.
-            rate = 0 if is_quiet else (written - self._estimated_bytes) / seconds
+            rate = 0 if is_quiet else (written - self._estimated_bytes) / since_estimate
             least_bytes = max(least_bytes, files_bytes * TRAFFIC_SHARE)
             traffic_bytes = rate * TRAFFIC_SECONDS
             garbage_bytes = (
@@ -620,17 +625,19 @@ class Space:
             # to the capacity. The store's own count lacks that output, so the directory is listed
             # to find it, but only if space is short.
             in_directory_bytes = _bytes_in(directory) if free < 2 * headroom else 0
-            size = self._storage_bytes()
+            store_bytes = self._storage_bytes()
             refusals = self._log.quota_refusals + self._jobs.quota_refusals
             # The quota probe (see below) allocates space, which on tmpfs is memory. So the probe
             # must stay within ``bytes_max`` too.
-            probe_bytes_max = min(headroom, max(room.bytes_max - size, 0))
+            probe_bytes_max = min(headroom, max(room.bytes_max - store_bytes, 0))
             is_full = self.full is QUOTA
             # A quota is found by a *probe*, which tries to allocate space. ``follow`` makes one if
             # the store has grown or a write was refused, and updates ``_quota.bytes``.
-            self._quota.follow(size, probe_bytes_max, refusals, self._clock(), is_full=is_full)
+            self._quota.follow(
+                store_bytes, probe_bytes_max, refusals, self._clock(), is_full=is_full
+            )
             capacity = int(
-                max(min(free + max(in_directory_bytes, size), total, self._quota.bytes), 1)
+                max(min(free + max(in_directory_bytes, store_bytes), total, self._quota.bytes), 1)
             )
             capacity = self._capacity.smoothed(capacity, self._clock())
             headroom = min(headroom, capacity / 2)

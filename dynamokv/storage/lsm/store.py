@@ -240,13 +240,13 @@ class TableStore:
         """Move tables to another level without rewriting them. Ranges that were dropped since the
         move was picked stay dropped. Raises as ``install_flush`` does."""
         with self.lock:
-            now = {meta.number: meta for meta in self.view.tree.tables()}
-            there = [(level, meta.number) for level, meta in move.added if meta.number in now]
+            present = {meta.number: meta for meta in self.view.tree.tables()}
+            movable = [(level, meta.number) for level, meta in move.added if meta.number in present]
             edit = TreeEdit(
-                removed=tuple(number for _, number in there),
-                added=tuple((level, now[number]) for level, number in there),
+                removed=tuple(number for _, number in movable),
+                added=tuple((level, present[number]) for level, number in movable),
             )
-            if there:
+            if movable:
                 self._install(edit)
 
     def heal(self, repaired: Sequence[LostRange]) -> None:
@@ -276,21 +276,21 @@ class TableStore:
             deleted: list[int] = []
             for level, tables in enumerate(self.view.tree.levels):
                 for meta in tables:
-                    new = [
+                    new_ranges = [
                         (start, end)
                         for start, end in ranges
                         if meta.first_key < end
                         and start <= meta.last_key
                         and not _is_within((start, end), meta.dropped)
                     ]
-                    if not new:
+                    if not new_ranges:
                         continue
                     removed.append(meta.number)
-                    if _is_within((meta.first_key, meta.last_key + b"\0"), new):
+                    if _is_within((meta.first_key, meta.last_key + b"\0"), new_ranges):
                         deleted.append(meta.number)
                     else:
-                        others = [old for old in meta.dropped if not _is_within(old, new)]
-                        added.append((level, replace(meta, dropped=(*others, *new))))
+                        others = [old for old in meta.dropped if not _is_within(old, new_ranges)]
+                        added.append((level, replace(meta, dropped=(*others, *new_ranges))))
             quarantined = [(lost.start, lost.end) for lost in self.view.lost]
             healed = [keys for keys in quarantined if _is_within(keys, ranges)]
             self._drops_since_pick += ranges

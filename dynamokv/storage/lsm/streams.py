@@ -17,6 +17,9 @@ Invariants:
   writes that preceded it.
 - A table is installed by one manifest edit. After a crash, all its rows are there or none.
 
+A *sequence number* says from which batch of writes a row is. The *manifest* is the durable list of
+the store's SSTables.
+
 Threads: ``install`` belongs to the writing thread. ``export`` and ``build`` block on a worker
 process, and any thread may call them.
 """
@@ -193,13 +196,13 @@ def _export_of(view: View, start: bytes, end: bytes, size_bytes: int) -> Export:
     carries their rows. If these rows alone would fill the block, the job's key range is
     shortened."""
     rows: list[tuple[bytes, bytes | None]] = []
-    left = size_bytes
+    left_bytes = size_bytes
     for key, value in view.memory_rows(start, end):
-        if rows and left <= 0:
+        if rows and left_bytes <= 0:
             end = key
             break
         rows.append((key, value))
-        left -= len(key) + len(value or b"")
+        left_bytes -= len(key) + len(value or b"")
     live = {key: value for key, value in rows if value is not None}
     return Export(
         runs=tuple(tuple(table.meta for table in run) for run in view.runs(start, end)),

@@ -4,7 +4,8 @@ Every change creates a new view, so that a reader never sees half of a change.
 
 A range scan merges the memtables and SSTables of one view, in key order. It works in large
 slices, for throughput. A *walk* reads a range from either end. It merges row by row, because its
-caller mostly stops after a few rows. Both read a large value only when they yield its row.
+caller mostly stops after a few rows. Both read a large value only when they yield its row. They
+merge *runs*: a memtable, one SSTable of level 0, or the SSTables of a deeper level.
 """
 
 from __future__ import annotations
@@ -185,10 +186,10 @@ def scan_view(
     """
     if start >= end:
         return iter(())
-    tables = view.runs(start, end)
-    runs = view.memory_runs(start, end) + [_run(run, start, end, large) for run in tables]
+    table_runs = view.runs(start, end)
+    runs = view.memory_runs(start, end) + [_run(run, start, end, large) for run in table_runs]
     slices = runs[0] if len(runs) == 1 else merge(runs, SLICE_BYTES)
-    return _rows(map(loaded, slices) if _defers(tables, large) else slices, damaged)
+    return _rows(map(loaded, slices) if _defers(table_runs, large) else slices, damaged)
 
 
 def _defers(runs: list[list[Table]], large: LargeValues) -> bool:
@@ -229,14 +230,14 @@ def walk_view(
 ) -> Iterator[Row]:
     """The newest rows of a range, with deletion markers. Raises as ``scan_view`` does."""
     runs = [memtable.walk(start, end, reverse=reverse) for memtable in view.memtables()]
-    near = view.runs(start, end)
-    for run in near:
+    table_runs = view.runs(start, end)
+    for run in table_runs:
         tables = reversed(run) if reverse else run
         walks = (table.walk(start, end, large, reverse=reverse) for table in tables)
         runs.append(chain.from_iterable(walks))
     rows = newest_rows(runs, reverse=reverse)
     try:
-        yield from loaded(rows) if _defers(near, large) else rows
+        yield from loaded(rows) if _defers(table_runs, large) else rows
     except TableDamaged as error:
         damaged(error)
         raise

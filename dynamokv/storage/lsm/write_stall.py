@@ -71,6 +71,10 @@ _logger = get_logger("dynamokv.storage")
 class WriteStall:
     """Write stall control of one store. Only the writing thread uses it.
 
+    Args:
+        background: the threads that run the flushes and compactions. If it is None, the writing
+            thread runs these jobs itself (``work_off``).
+
     Attributes:
         stalls: writes that waited for room.
         stall_seconds: total time of all delays and waits.

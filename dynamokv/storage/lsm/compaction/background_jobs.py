@@ -10,7 +10,10 @@ upgrade     rewrites an SSTable whose large index is slow because it is not part
 =========== ========================================================================
 
 There are two kinds of job, each with a thread of its own (``job_threads``). Flushes are the kind
-``"flush"``. All other jobs count as ``"merge"``.
+``"flush"``. All other jobs count as ``"merge"``. A job is chosen from the store's *view*, a
+snapshot of its memtables and SSTables. The job writes its tables under temporary names that contain
+the ``tag`` of its task, and ends as ``Built``, as ``JobFailed``, or as ``Damaged`` if an input
+cannot be read.
 
 Rules:
 
@@ -195,7 +198,7 @@ class BackgroundJobs:
         frozen = self._store.view.frozen
         if not frozen or self._store.failure is not None:
             return False
-        memtable = frozen[-1]
+        memtable = frozen[-1]  # the immutable memtables are listed newest first
         task = self._task(Flush(tuple(memtable.logs)))
         outcome = self._perform_flush(task)
         if isinstance(outcome, Damaged):
@@ -262,6 +265,8 @@ class BackgroundJobs:
             return False
 
     def _next_merge(self, view: View, purge: _PurgePass) -> Job | TreeEdit | None:
+        """The most urgent job of the kind ``"merge"``; None if none is due. A ``TreeEdit`` only
+        moves tables to the next level, and needs no job."""
         tree = view.tree
         for number in self._damaged.copy():
             meta = next((meta for meta in tree.tables() if meta.number == number), None)
@@ -436,8 +441,8 @@ class BackgroundJobs:
             return inf
         rate = options.merge_bytes_per_second or inf
         if follows_move(job) and not self.is_cramped():
-            least = max(1, PASSES * job_bytes(job) / MOVE_JOB_SECONDS)
-            return min(rate, max(least, self.background_rate()))
+            least_rate = max(1, PASSES * job_bytes(job) / MOVE_JOB_SECONDS)
+            return min(rate, max(least_rate, self.background_rate()))
         return rate
 
     def _succeeded(self, kind: str) -> None:

@@ -56,12 +56,12 @@ def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
     Raises:
         ValueError: the block is damaged, or a record is malformed.
     """
-    keys, found = decode_block(block)
+    keys, values = decode_block(block)
     tree = Tree(job.tree_seed)
     buckets = BucketCounts()
-    latest = 0
-    has_own = False
-    for key, record in zip(keys, found, strict=True):
+    latest = 0  # the highest timestamp in any vector clock
+    has_own = False  # whether any vector clock names the receiver
+    for key, record in zip(keys, values, strict=True):
         context = records.check(record)
         latest = max(latest, *context.values(), 0)
         has_own |= job.actor in context
@@ -71,9 +71,9 @@ def check(job: Ingest, block: Block) -> tuple[list[Row], BlockSummary]:
     summary = BlockSummary(
         tree=tree.encode(),
         rows=len(keys),
-        passing=sum(map(records.is_passing, found)),  # tombstones, and values that expire
+        passing=sum(map(records.is_passing, values)),  # tombstones, and values that expire
         latest=latest,
         has_own=has_own,
         buckets=buckets.encode(),
     )
-    return list(zip(keys, found, strict=True)), summary
+    return list(zip(keys, values, strict=True)), summary

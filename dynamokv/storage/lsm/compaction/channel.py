@@ -161,6 +161,7 @@ def decode(kind: Any, data: bytes) -> Any:
 
 
 def _encode(kind: Any, value: Any) -> Any:
+    """A value as lists and plain values for CBOR. ``kind`` is its type annotation."""
     if get_origin(kind) in (Union, UnionType):
         choices = get_args(kind)
         number = choices.index(type(value))

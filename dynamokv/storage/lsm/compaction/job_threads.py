@@ -119,7 +119,9 @@ class JobThreads:
                     self._changed.wait_for(lambda: self._closing, IDLE_SECONDS)
 
     def _pause(self, kind: str, *, idle: bool) -> float:
-        """Seconds to sleep unless woken: until the retry of a failed job, or ``IDLE_SECONDS``."""
+        """Seconds to sleep unless woken: until the retry of a failed job, if there is one.
+        Otherwise only an ``idle`` thread sleeps: one for which ``wake`` was not called since it
+        last began to look for jobs."""
         retry_at = self._steps.retry_at.get(kind, 0.0)
         if retry_at:
             return min(max(retry_at - self._clock(), 0.0), IDLE_SECONDS)

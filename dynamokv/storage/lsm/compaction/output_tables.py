@@ -38,6 +38,7 @@ class OutputTables:
     """The new SSTables of one task; none if there are no rows.
 
     Args:
+        salt: returns the random bytes that seed the checksums of a new table.
         inputs: the tables that the new ones replace.
         sequences: the sequence numbers of the oldest and the newest batch of writes that a row can
             be from.
@@ -70,13 +71,13 @@ class OutputTables:
 
     def add(self, rows: Sequence[Row]) -> None:
         """Append rows. Their keys must ascend, also from one call to the next."""
-        size = ROWS_PER_CALL
+        step = ROWS_PER_CALL
         if self._table_bytes and rows:
             bytes_per_check = max(self._table_bytes // 8, BYTES_PER_CHECK_MIN)
-            size = min(ROWS_PER_CHECK, 1 + len(rows) * bytes_per_check // memory_bytes(rows))
-        for start in range(0, len(rows), size):
+            step = min(ROWS_PER_CHECK, 1 + len(rows) * bytes_per_check // memory_bytes(rows))
+        for start in range(0, len(rows), step):
             builder = self._builder = self._builder or self._begin()
-            builder.add(rows[start : start + size])
+            builder.add(rows[start : start + step])
             if self._table_bytes and builder.size_bytes >= self._table_bytes:
                 self.cut()
 

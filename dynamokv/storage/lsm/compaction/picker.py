@@ -111,13 +111,13 @@ def pick(
     spare_bytes = max(free_bytes - 2 * options.memtable_bytes, 2 * options.table_bytes)
     room_bytes = min(step_bytes(options), spare_bytes)
     for level in _full_levels(tree, options, busy):
-        found = (
+        job = (
             _leave_level_0(tree, options, busy, room_bytes)
             if level == 0
             else _leave_level(tree, level, tree.levels[level], options, busy, room_bytes)
         )
-        if found is not None:
-            return found
+        if job is not None:
+            return job
     return None
 
 
@@ -180,7 +180,7 @@ def _flushes_worth(tables: Tables, options: LSMOptions) -> float:
 
 
 def _may_leave_level_0(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> Tables:
-    """The tables that may leave level 0: from the oldest up to the first busy one."""
+    """The tables that may leave level 0, oldest first, up to the first busy one."""
     free = takewhile(lambda table: table.number not in busy, reversed(tree.levels[0]))
     return tuple(free)[: options.stop_tables]
 
@@ -198,6 +198,7 @@ def _leave_level_0(
         leaving = _first_that_fit(leaving, options.level_bytes)
 
     def under(tables: Tables) -> Tables:
+        """The tables of level 1 that overlap these."""
         return _overlapping_sorted(tree.levels[1], *key_range(tables))
 
     # A merge should take at least these tables. If it cannot, first move a table of level 1 that
@@ -329,11 +330,11 @@ def _pick_tiered(tree: LevelTree, options: LSMOptions, busy: frozenset[int]) -> 
 
 def _runs(tree: LevelTree, busy: frozenset[int]) -> list[_Run]:
     """All sorted runs, newest first."""
-    ages = [(0, (table,)) for table in tree.levels[0]]
+    level_0 = [(0, (table,)) for table in tree.levels[0]]
     lower = [(level, tables) for level, tables in enumerate(tree.levels) if level and tables]
     return [
         _Run(level, tables, _size(tables), free=all(t.number not in busy for t in tables))
-        for level, tables in chain(ages, lower)
+        for level, tables in chain(level_0, lower)
     ]
 
 

@@ -15,7 +15,9 @@ Invariants:
 - A job that meets damage reports the damaged file and writes nothing. Only the caller can decide
   whether a partial table is acceptable. ``Salvage`` alone is asked for a partial table.
 
-The output of a flush or compaction is a sequence of new SSTables, split by size.
+The output of a flush or compaction is a series of new SSTables, split by size. A *run* is a list of
+tables in key order that do not overlap. A *sequence* of a table or log is the number of a batch of
+writes.
 """
 
 from __future__ import annotations
@@ -180,20 +182,20 @@ class _JobRun:
                 summaries=tuple(self._summaries),
             )
         except TableDamaged as error:
-            found: Outcome = Damaged(error.file, error.number, error.reason)
+            failure: Outcome = Damaged(error.file, error.number, error.reason)
         except _LogDamaged as error:
-            found = Damaged(file_name(FileType.WAL, error.number), error.number, str(error))
+            failure = Damaged(file_name(FileType.WAL, error.number), error.number, str(error))
         except OSError as error:
-            found = JobFailed(str(error), full=error.errno in FULL, sync=files.sync_failed)
+            failure = JobFailed(str(error), full=error.errno in FULL, sync=files.sync_failed)
         except (CorruptionError, Stopped) as error:
             # The possible causes: an input has a newer format version, a streamed block is damaged,
             # a new table differs when it is read back, or the store is closing.
-            found = JobFailed(str(error), full=False)
+            failure = JobFailed(str(error), full=False)
         except BaseException:
             self._abandon()
             raise
         self._abandon()
-        return found
+        return failure
 
     def run(self) -> None:
         match self._task.job:
@@ -221,11 +223,11 @@ class _JobRun:
             self._task = replace(
                 self._task, format=_with_blocks_for(rows.items(), self._task.format)
             )
-            new = self._begin(inputs=(), sequences=(first_sequence, last_sequence))
+            output = self._begin(inputs=(), sequences=(first_sequence, last_sequence))
             # In slices: a list of pairs for all rows would add a fifth to the memory of a flush.
             for start in range(0, len(keys), ROWS_AT_ONCE):
                 part = keys[start : start + ROWS_AT_ONCE]
-                new.add(list(zip(part, map(rows.__getitem__, part), strict=True)))
+                output.add(list(zip(part, map(rows.__getitem__, part), strict=True)))
 
     def _flush(self, logs: Sequence[LogPart]) -> None:
         rows: dict[bytes, bytes | None] = {}
@@ -257,7 +259,7 @@ class _JobRun:
         tables = list(chain(*job.runs))
         oldest = min(table.first_sequence for table in tables)
         newest = max(table.last_sequence for table in tables)
-        new = self._begin(tables, (oldest, newest), job.table_bytes)
+        output = self._begin(tables, (oldest, newest), job.table_bytes)
         # A slice is no larger than a table. Otherwise a few large rows could make a table many
         # times too large, and its later compactions too.
         slice_bytes = min(SLICE_BYTES, max(job.table_bytes or SLICE_BYTES, SLICE_BYTES_MIN))
@@ -268,10 +270,10 @@ class _JobRun:
                 rows = merged if job.keep_deletions else _without_deletions(merged)
                 while cuts and rows and cuts[0] <= _key_of(rows[-1]):
                     at = bisect_left(rows, cuts.popleft(), key=_key_of)
-                    self._copy(rows[:at], new)
-                    new.cut()
+                    self._copy(rows[:at], output)
+                    output.cut()
                     rows = rows[at:]
-                self._copy(rows, new)
+                self._copy(rows, output)
 
     def _purge(self, job: Purge) -> None:
         others: dict[int, Table] = {}  # the overlapping tables that are open, by their numbers
@@ -289,14 +291,14 @@ class _JobRun:
                 other.pin(index=not other.parts.layout(), filter=True)
             return others[meta.number]
 
-        new = self._begin([job.table], (job.table.first_sequence, job.table.last_sequence))
+        output = self._begin([job.table], (job.table.first_sequence, job.table.last_sequence))
         try:
             with ExitStack() as source:
                 for rows in self._rows([job.table], source):
                     live = [
                         row for row in rows if not is_garbage(row, job.newer, job.older, opened)
                     ]
-                    self._copy(live, new)
+                    self._copy(live, output)
         finally:
             for other in others.values():
                 other.close()
@@ -357,14 +359,14 @@ class _JobRun:
             )
 
     def _salvage(self, meta: TableMeta) -> None:
-        new = self._begin([meta], (meta.first_sequence, meta.last_sequence))
+        output = self._begin([meta], (meta.first_sequence, meta.last_sequence))
         try:
             with closing(self._open(meta, damaged_ok=True)) as table:
-                for found in table.salvage_rows():
-                    if isinstance(found, LostRange):
-                        self._add_lost(meta, found)
+                for rows_or_loss in table.salvage_rows():
+                    if isinstance(rows_or_loss, LostRange):
+                        self._add_lost(meta, rows_or_loss)
                     else:
-                        new.add(found)
+                        output.add(rows_or_loss)
         except TableDamaged as error:
             # The file cannot even be opened, so all its keys are lost.
             self._add_lost(meta, LostRange(error.file, error.start, error.end, error.reason))

@@ -8,7 +8,9 @@ The manifest is the log of changes to a store's list of SSTables. Each of its ed
 SSTables. An edit's ``lost`` key ranges were in a damaged file, and are *quarantined* from now on:
 reads of them fail. An edit's ``healed`` ranges leave the quarantine. A lost range is ``mixed`` if
 some of its keys are readable. ``forgot`` says whether opening the store has found a loss of data
-that the member has yet to handle.
+that the member has yet to handle. ``log_number`` is the oldest write-ahead log that is still
+needed, ``sequence`` the first batch of writes that is in no SSTable, and ``next_number`` the next
+unused file number.
 """
 
 from __future__ import annotations

@@ -100,10 +100,10 @@ def recover_manifest(files: FileSystem, directory: Path, names: list[str]) -> Fo
     else:
         faults.append(NO_CURRENT)
     for number in numbers:
-        found = _read_manifest(files, directory, number)
-        if found is not None:
-            found.faults[:0] = faults
-            return found
+        manifest = _read_manifest(files, directory, number)
+        if manifest is not None:
+            manifest.faults[:0] = faults
+            return manifest
         faults.append(
             FileFault(
                 file_name(FileType.MANIFEST, number),
@@ -124,45 +124,47 @@ def _read_manifest(files: FileSystem, directory: Path, number: int) -> FoundMani
         header = decode_header(data, FileKind.MANIFEST)
     except CorruptionError as error:
         raise CorruptionError(f"{directory / name}: {error}") from error
-    found = FoundManifest(number=number, salt=header.salt, size_bytes=HEADER_BYTES)
+    manifest = FoundManifest(number=number, salt=header.salt, size_bytes=HEADER_BYTES)
     if header.fault is not None:
-        found.faults.append(FileFault(name, 0, header.fault))
-    header_faults = len(found.faults)
+        manifest.faults.append(FileFault(name, 0, header.fault))
+    header_faults = len(manifest.faults)
+    # ``scan`` yields the valid records in order, and a ``Damage`` for the bytes between them.
+    # ``manifest.sequence`` is the number that the next record should have.
     for item in scan(data, header.salt, 0):
         if isinstance(item, Damage):
             # If the search for the next record ``gave_up``, these bytes may still hold valid edits.
             # So they count as damage even at the end of the file.
             if item.end == len(data) and not item.gave_up:
-                found.cut_bytes = item.end - item.offset
+                manifest.cut_bytes = item.end - item.offset
             else:
                 reason = f"{item.end - item.offset} bytes are not a valid record"
-                found.faults.append(FileFault(name, item.offset, reason))
+                manifest.faults.append(FileFault(name, item.offset, reason))
             continue
-        if item.sequence != found.sequence and found.sequence == 0:
+        if item.sequence != manifest.sequence and manifest.sequence == 0:
             # The first record is lost, and later edits mean nothing without it.
             return None
-        if item.sequence != found.sequence:
-            reason = f"found manifest edit {item.sequence}, expected edit {found.sequence}"
-            found.faults.append(FileFault(name, item.offset, reason))
-            if item.sequence < found.sequence:
+        if item.sequence != manifest.sequence:
+            reason = f"found manifest edit {item.sequence}, expected edit {manifest.sequence}"
+            manifest.faults.append(FileFault(name, item.offset, reason))
+            if item.sequence < manifest.sequence:
                 continue
-        found.sequence = item.sequence + 1
-        found.size_bytes = item.end
+        manifest.sequence = item.sequence + 1
+        manifest.size_bytes = item.end
         try:
             if item.type != RecordType.EDIT:
                 raise CorruptionError(f"unexpected record type {item.type} in the manifest")
             edit = decode_edit(item.payload)
-            found.removed.update(edit.removed)
-            found.tree = found.tree.apply(edit)
+            manifest.removed.update(edit.removed)
+            manifest.tree = manifest.tree.apply(edit)
         except UnknownFields as error:
             raise CorruptionError(f"{directory / name}: {error}") from error
         except (CorruptionError, ValueError) as error:
             if item.sequence == 0:
                 return None
-            found.faults.append(FileFault(name, item.offset, str(error)))
-        if len(found.faults) == header_faults:  # no edit is lost so far
-            found.known_below = found.tree.next_number
-    return found if found.sequence else None
+            manifest.faults.append(FileFault(name, item.offset, str(error)))
+        if len(manifest.faults) == header_faults:  # no edit is lost so far
+            manifest.known_below = manifest.tree.next_number
+    return manifest if manifest.sequence else None
 
 
 class Orphan(NamedTuple):
@@ -183,6 +185,7 @@ def describe(files: FileSystem, directory: Path, number: int) -> Orphan | None:
     data, fault = read_or_fault(files, directory, name)
     if fault is not None:
         return None
+    # A blank entry is enough to open the file. The true one is made from the table's properties.
     meta = TableMeta(
         number=number,
         size_bytes=len(data),

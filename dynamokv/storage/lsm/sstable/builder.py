@@ -65,7 +65,10 @@ class TableBuilder:
     """Builds one SSTable.
 
     Args:
+        salt: random bytes, which seed the file's checksums.
         inputs: the numbers of the tables that it is merged from, for its properties.
+        first_sequence, last_sequence: the numbers of the oldest and the newest batch of writes that
+            a row can be from.
 
     Raises, on every call but ``abandon``:
         OSError: the disk failed. After that, only ``abandon`` may be called.
@@ -240,9 +243,9 @@ class TableBuilder:
         """Append index, filter and properties, and return where they are."""
         compression = self._format.compression
         index = BlockIndex(self._last_keys, [*self._offsets, self._offset])
-        whole = encode_index(index)
+        whole_index = encode_index(index)
         filter = bloom_filter.encode(self._filter())
-        index_offset = self._append_piece(PieceKind.INDEX, whole, compression)
+        index_offset = self._append_piece(PieceKind.INDEX, whole_index, compression)
         # The bits of a Bloom filter are nearly random, so they do not compress.
         filter_offset = self._append_piece(PieceKind.FILTER, filter, Compression.NONE)
         # Heads and parts lie within the properties, as their first and their last entry. They
@@ -251,7 +254,7 @@ class TableBuilder:
         if self._heads.entries:
             encoded = self._heads.encode(self._seed, self._offset + HEADS_AT, compression)
             properties = with_heads(properties, encoded)
-        if max(len(whole), len(filter)) > parts.WHOLE_BYTES_MAX:
+        if max(len(whole_index), len(filter)) > parts.WHOLE_BYTES_MAX:
             offset = self._offset + PIECE_BYTES + len(with_parts(properties, b""))
             encoded = parts.encode_parts(self._seed, offset, index, filter, compression)
             properties = with_parts(properties, encoded)
@@ -259,6 +262,7 @@ class TableBuilder:
         return Footer(index_offset, filter_offset, properties_offset, self._salt)
 
     def _filter(self) -> array[int]:
+        # ``decode`` is used here only to split the bytes into 64-bit integers.
         hashes = bloom_filter.decode(b"".join(self._hashes))
         return bloom_filter.build(hashes, self._rows, self._format.bloom_bits)
 

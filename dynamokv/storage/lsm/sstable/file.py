@@ -96,7 +96,7 @@ class TableFile:
 
     def __init__(self, files: FileSystem | OpenFiles, path: Path, meta: TableMeta) -> None:
         self._files = files if isinstance(files, OpenFiles) else OpenFiles(files, 1)
-        self._cached = self._files.cached
+        self._cached = self._files.cached  # the open files, by table number
         self._path = path
         self._is_closed = self._was_open = False
         self.name = path.name

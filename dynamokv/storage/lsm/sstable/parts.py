@@ -182,9 +182,9 @@ class TableParts:
         """Return the start, end and last key of the block that may hold ``key``. The key must not
         be greater than the table's last key."""
         if layout := self._layout or self.layout():
-            latest, offset, end, block = self._latest
+            latest_key, offset, end, block = self._latest
             try:
-                if key != latest:
+                if key != latest_key:
                     top = self._piece(layout.top_index, layout.page_checksums, _TOP_INDEX)
                     _, offset, end, _ = search_index(top, key)
                     block = None

@@ -180,6 +180,7 @@ class Table:
         self._first_keys: dict[int, bytes] = {}  # by block; see ``FEW_BLOCKS``
         self._index: BlockIndex | None = None
         self.words: array[int] | None = None
+        # By the upper bits of a key's hash, the bits that the key has in its word of the filter.
         self._masks = bloom_filter.masks()
         self.file = TableFile(files, path, meta)
         if self.file.fault and not damaged_ok:
@@ -285,9 +286,9 @@ class Table:
 
     def _undropped(self, start: bytes, end: bytes | None) -> list[Range]:
         """The parts of a range that may have rows, in order. What was dropped is never read."""
-        first, following = self.file.keys
+        first, table_end = self.file.keys
         start = max(start, first)
-        end = following if end is None else min(end, following)
+        end = table_end if end is None else min(end, table_end)
         kept = []
         dropped = [(low, high) for low, high in self.meta.dropped if low < end and start < high]
         for low, high in sorted(dropped):
@@ -431,10 +432,10 @@ class Table:
         """Rows of all valid blocks, and key ranges of the damaged ones, in key order. Dropped rows
         are left out."""
         dropped = self.meta.dropped
-        for found in salvage(self.file):
-            if isinstance(found, LostRange):
-                yield found
-            elif rows := [row for row in found if not _is_dropped(row[0], dropped)]:
+        for piece in salvage(self.file):
+            if isinstance(piece, LostRange):
+                yield piece
+            elif rows := [row for row in piece if not _is_dropped(row[0], dropped)]:
                 yield rows
 
     def close(self) -> None:

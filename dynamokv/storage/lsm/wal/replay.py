@@ -64,19 +64,19 @@ def replay(
         if len(data) < wanted:
             raise CorruptionError(f"the write-ahead log is truncated at offset {at + len(data)}")
         is_last_piece = at + wanted == size_bytes
-        used = replayer.apply_records(data)
-        if is_last_piece and 0 < len(data) - used < HEAD.size:
-            used += replayer.apply_short_record(data[used:])
+        applied_bytes = replayer.apply_records(data)
+        if is_last_piece and 0 < len(data) - applied_bytes < HEAD.size:
+            applied_bytes += replayer.apply_short_record(data[applied_bytes:])
         # If not even one record was whole, read again with the size of that record. The check below
         # compares that size with the file, so a damaged length cannot cause a huge read.
-        wanted = PIECE_BYTES if used else replayer.record_bytes(data)
-        if not used and (is_last_piece or wanted > size_bytes - at):
+        wanted = PIECE_BYTES if applied_bytes else replayer.record_bytes(data)
+        if not applied_bytes and (is_last_piece or wanted > size_bytes - at):
             raise CorruptionError(f"the write-ahead log has no valid record at offset {at}")
         if wanted > WHOLE_BYTES_MAX:
             replayer.apply_long_record(file, at, data)
-            used = wanted
+            applied_bytes = wanted
             wanted = PIECE_BYTES
-        at += used
+        at += applied_bytes
     return replayer.sequence
 
 
