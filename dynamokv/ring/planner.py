@@ -26,7 +26,8 @@ Here a partition moves only for a reason, and earlier reasons take priority:
 The planner first finds the final owners in an ``OwnerTable``, whose members are indices: ``repair``
 sees to the number of copies and to rule 1, ``balance`` to rules 2 and 3, and the ``gather``
 functions to rule 5. It then takes one move towards those owners. ``plan_in_steps`` yields between
-its passes, so that the event loop can go on, and ``plan`` is the same without the pauses.
+its passes, so that the event loop can go on, and ``plan`` is the same without the pauses. In the
+code, ``following`` stands for the next owners.
 
 Further rules:
     - The result depends on the arguments only: members are sorted by id, and no set is iterated.
@@ -155,8 +156,6 @@ def plan_in_steps(
     elif all(owners) and any(len(present) != replicas for present in owners):
         gather_resized(table, held)
     yield
-    # ``following`` becomes the next owners, by partition. ``gather`` changes the table, and returns
-    # whether that round of regrouping is worth its moves.
     changes = _changes(table, chosen, owners)
     if regroup and not changes and not moving and gather(table, leaders):
         changes = _changes(table, chosen, owners)
