@@ -101,14 +101,16 @@ def as_saved(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
 
 
 def _saved(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
+    """Like ``_listed``, but a cleared intent stays in the version, without its two values."""
     if (listed := _listed(marks, key, version)) is version:
         return version
     register = registers.decode(version.value)
-    left = without_values(register.content)
-    return listed._replace(value=register._replace(content=left).encode()) if left else listed
+    intent = without_values(register.content)
+    return listed._replace(value=register._replace(content=intent).encode()) if intent else listed
 
 
 def _listed(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
+    """The version, empty and expired if a mark has cleared it; otherwise the same object."""
     with suppress(ValueError):  # a version that holds no register stays as it is
         if _clearing(marks, key, registers.decode(version.value).ballot):
             return version._replace(value=b"", expires_ms=CLEARED_MS)

@@ -6,6 +6,9 @@ any other, the same record would cross such a link once for each owner behind it
 A *region* is a data centre with its own replicas. Members of this member's region are nearer than
 those of other regions, which are listed in ``ring.abroad``. Within a region, and in a ring without
 regions, the measured round trip decides.
+
+These functions keep no state. They read the owners from ``ring``, who is up from ``peers``, and the
+measurements from ``round_trips``.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@ member that is still joining.
 
 As its ping, a process asks for the member's feature level (its protocol version). A member answers
 that question at once, and each connection begins with it anyway.
+
+The core passes each such question through ``note_sent``, and each answer to ``on_answer``. The
+times go into ``state.round_trips``, by which requests prefer near members and wait longer for far
+ones. The methods send nothing themselves: they return ``Send`` effects for the runtime.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Requests wait while the loop reads, so a task that read a whole partition at once would stall them
 all. Each such task therefore reads through ``ReadBudget.page``, one page in a step, and these rules
-hold for all of them:
+hold for all of them (a *step* is the loop's handling of one event):
 
     - A page ends at a number of rows, of bytes, or of seconds, whichever comes first. A limit on
       rows alone would fail with large values, and one on bytes with a slow disk.
@@ -68,7 +68,7 @@ class TimesBlocking(Protocol):
 
 
 class RowPage(NamedTuple):
-    """The rows that one step has read.
+    """The rows that one step has read, as pairs of key and record.
 
     Attributes:
         is_last: no row follows. If it is false, the next page may still be empty.
@@ -95,7 +95,9 @@ class ReadBudget(Mechanism):
 
     Args:
         deadlines: is told when the next message that ``paced`` holds back is due.
-        rows: the store's rows in memory.
+        rows: the store's rows in memory. ``rows.attempt(f, *arguments)`` calls ``f`` so that a cold
+            row raises ``WouldBlock``, and ``rows.prefetch(keys)`` begins to fetch rows. The default
+            is for a store in which no row is ever cold.
     """
 
     def __init__(

@@ -8,6 +8,7 @@ the answer, a timeout, or the loss of the peer. The caller decides what follows 
     effects = pages.send(partition, peer, request, seconds=2.0)
     # Later the table calls on_outcome(call, answer), where call.subject is the partition.
 
+Nothing here does I/O: ``send`` and ``on_outcome`` return *effects*, which the runtime carries out.
 Gets and puts have their own table, with quorums and admission control (``coordinator/pending.py``).
 Times are the clock's monotonic seconds.
 """
@@ -75,8 +76,9 @@ class RpcCaller[Subject]:
             topology arrives.
         on_repeat: gets the subject of a request that is sent again.
         require: gets a call and its answer before ``on_outcome`` does, to load the rows that the
-            outcome needs. If it raises ``WouldBlock``, the call stays open, and the runtime
-            delivers the answer again once the rows are in memory.
+            outcome needs. If a row has to be fetched from the disk first, it raises ``WouldBlock``.
+            The call then stays open, and the runtime delivers the answer again once the rows are in
+            memory.
 
     Attributes:
         open: its calls that await an outcome, by subject.
