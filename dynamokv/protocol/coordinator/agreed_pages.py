@@ -13,6 +13,9 @@ next backup skips the partition if its fingerprint is the same.
 The coordinator of a scan (``scan.py``) gets its own roots from ``roots_of``, and asks the other
 owners through a ``Comparison``. It then calls ``read`` for the leading partitions, up to the first
 partition whose roots differ.
+
+An *atomic* key is one whose writes Paxos decides. Its row may hold a proposal that is never chosen,
+so such keys need more care (``Comparison._is_outdated``).
 """
 
 from __future__ import annotations
@@ -122,13 +125,13 @@ def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, in
     out. ``content`` is ``RECORDS`` if a backup wants the values too, and None for a listing of
     keys. Raises ``StorageError``."""
     filled = filter(state.trees.rows, scan.partitions)  # A tree knows if its partition is empty.
-    pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
-    whole = content == Content.RECORDS
+    pages = state.load.background_rate.part_of(PAGES_AT_ONCE)  # fewer while it is throttled
+    with_values = content == Content.RECORDS
     # A listing can leave out tombstones, because it is not merged with another copy whose older
     # values they would have to hide. But expired keys stay in the listing. Otherwise a member whose
     # clock is ahead would hide live keys from ``clear()``.
     return read_partitions(
-        state, scan, filled, pages, with_values=whole, skips_deleted=content is None
+        state, scan, filled, pages, with_values=with_values, skips_deleted=content is None
     )
 
 

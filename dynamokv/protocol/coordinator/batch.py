@@ -1,8 +1,11 @@
 """Batching: groups keys by their owners, so that each group is one request and one message per
 peer.
 
-Grouping is pure and runs in the caller's process, where the topology is known. Each group succeeds
-or fails on its own, and one invalid key fails alone.
+One request carries only keys with the same *owners*, the N members that store a key. So a call for
+many keys is split by ``group`` first. Grouping is pure and runs in the caller's process, where the
+owners are known. Each group succeeds or fails on its own, and one invalid key fails alone.
+
+A *name* is a key as requests carry it. ``ring.locate(name)`` returns its row key and its owners.
 
 A process that does not own a key forwards its puts to an owner. At a consistency level at which any
 two write quorums overlap (``OVERLAPPING``), any owner will do. At lower levels, every put of a key

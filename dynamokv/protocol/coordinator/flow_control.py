@@ -30,7 +30,7 @@ def charge(
     take = state.load.credit.take
     id = operation.id
     size = 0
-    last = None
+    last_measured = None
     refused: list[Send] = []
     for effect in effects:
         if type(effect) is not Send:
@@ -38,10 +38,11 @@ def charge(
         message: Any = effect.message
         if type(message) not in _QUESTIONS or message.id != id:
             continue
-        if message is not last:
+        if message is not last_measured:
             # All owners of a write share one message object, so it is measured once.
             size = message_bytes(message)
-            last = message
+            last_measured = message
+        # ``take`` returns False if the peer has no credit left. ``fetches`` marks a read.
         question = (size, now, operation.deadline)
         if not take(effect.peer, id, question, fetches=type(message) is m.Fetch):
             refused.append(effect)
@@ -50,7 +51,8 @@ def charge(
     charged = [effect for effect in effects if not any(effect is other for other in refused)]
     for effect in refused:
         if not operation.done:
-            # The operation may ask other peers instead, and those messages need credit too.
+            # ``untouched`` says that the peer has certainly done nothing. The operation may ask
+            # other peers instead, and those messages need credit too.
             instead = operation.on_failure(state, effect.peer, NotAsked.NO_CREDIT, untouched=True)
             charged += charge(state, operation, instead, now)
     return charged

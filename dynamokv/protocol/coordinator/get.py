@@ -57,8 +57,10 @@ class GetOp(QuorumOperation[NodeState]):
             answers, and ``LOST`` once R is out of reach.
         waiting: owners that were asked and have not answered.
         spare: owners that may still be asked, the preferred ones first.
-        version: the version of the ring under which this attempt chose its owners.
-        epoch: the epoch of the topology at the same moment; 0 before the first attempt.
+        version: the version of the ring under which this attempt chose its owners. It rises when
+            the owners of some partition change.
+        epoch: the ring's epoch at the same moment, which rises with any change of the ring; 0
+            before the first attempt.
         replied: the client has its answer, and only the repair is left.
         turn: when the next hedge is due, in the clock's monotonic seconds.
         backoff: seconds between two hedges; it doubles each time.
@@ -149,6 +151,7 @@ class GetOp(QuorumOperation[NodeState]):
         """Count an owner's answer, if it can be used."""
         if (owner := NodeId(peer)) not in self.waiting:
             return []
+        # ``must_reread``: this node may have collected tombstones since it read its own copy.
         if self.version != state.ring.version and self.reads.must_reread(state):
             # The own copy is too old to compare with, and may have moved away since. Start over.
             return self.start(state)

@@ -59,32 +59,33 @@ class KeptExpiry:
         # An owner that was not asked for expiries may report the context of its siblings in place
         # of a record. That raises ``ValueError`` here, and is ignored.
         with suppress(ValueError):
-            known = records.check(copy)
-            if not dominates(records.context_of(sent), known):
+            copy_context = records.check(copy)
+            if not dominates(records.context_of(sent), copy_context):
                 self._missed[key] = records.join_records(self._missed.get(key), copy)
             # For an update, note a later expiry only if the copy has all that the writer has read.
             # Any other copy may have the expiry of an older value.
-            if key in self._tokens and dominates(known, context_in(self._tokens[key])):
+            if key in self._tokens and dominates(copy_context, context_in(self._tokens[key])):
                 newest = next(iter(records.newest_first(copy)), None)
                 expires_ms = newest.expires_ms if newest and not newest.tombstone else 0
                 if expires_ms > self._expires_ms:
                     self._extended_ms[key] = max(expires_ms, self._extended_ms.get(key, 0))
 
     def extend(self, writes: WriteSet, wall_ms: int) -> bool:
-        """Extend the records that expire too early. Returns whether they need another round."""
-        if self._tokens:
+        """Extend the records that expire too early, in ``writes.records``, which has what the write
+        sends for each of ``writes.keys``. Returns whether they need another round."""
+        if self._tokens:  # The write is an update.
             # Only a live version can be extended. The expiry that the update has read may have
             # passed since, so judge its version at a time just before that expiry.
             wall_ms = min(wall_ms, self._expires_ms - 1)
-        after = []
+        next_records = []
         for key, sent in zip(writes.keys, writes.records, strict=True):
             merged = records.join_records(sent, self._missed.get(key, sent))
             extended = merged
             if key in self._extended_ms:
                 extended = records.extended(merged, wall_ms, self._extended_ms[key])
-            after.append(sent if extended == merged else extended)
-        if after == writes.records or self._rounds == ROUNDS_MAX:
+            next_records.append(sent if extended == merged else extended)
+        if next_records == writes.records or self._rounds == ROUNDS_MAX:
             return False
         self._rounds += 1
-        writes.records = after
+        writes.records = next_records
         return True

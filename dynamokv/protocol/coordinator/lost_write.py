@@ -15,6 +15,8 @@ Reads show only durable writes, and the put may still be on its way to a disk. S
 sends a *barrier*: a delete of an unused key of the same partition. Each owner commits in order, so
 its acknowledgement of the barrier shows that all writes which it had received before are durable.
 
+A *sloppy* read or write is one for which fallback members have stood in for absent owners.
+
 The search has a limit: no read shows a copy of the put that is still in the network, or that only a
 fallback member keeps for an absent owner.
 """
@@ -172,9 +174,9 @@ class LostPutLookup:
         if not read.records or read.sloppy:
             return Next.GIVE_UP
         sealed = zip(read.records, read.seals, strict=True)
-        shown = dict(zip(self._names[self._read_count :], sealed, strict=False))
+        sealed_by_name = dict(zip(self._names[self._read_count :], sealed, strict=False))
         for at, name in enumerate(names):
-            record, seal = shown.get(name, (b"", b""))
+            record, seal = sealed_by_name.get(name, (b"", b""))
             if at in self.found or not record:
                 continue
             if context := self._context_if_applied(at, record, seal):
@@ -213,14 +215,14 @@ class LostPutLookup:
         if any(covers(seen, it.dot) for it in versions):
             return b""
         # The versions that could be the put's: they look like it, and are not known to be older.
-        own = [it for it in versions if self._is_alike(at, it)]
-        own = [it for it in own if not covers(self._earlier, it.dot)]
-        if own and len(versions) == 1:
+        candidates = [it for it in versions if self._is_alike(at, it)]
+        candidates = [it for it in candidates if not covers(self._earlier, it.dot)]
+        if candidates and len(versions) == 1:
             return token_of(record, seal)
         # The context of the record would cover siblings which the caller has not seen. So return
         # the put's own context. If it has none, the result is empty: ``_may_be_applied`` then sees
         # the recent dot, and the search gives up, so the put is not repeated.
-        return token if any(self._is_recent(it.dot.time) for it in own) else b""
+        return token if any(self._is_recent(it.dot.time) for it in candidates) else b""
 
     def _may_be_applied(self, at: int, record: bytes) -> bool:
         """Whether the record knows a write that may be later than the beginning of the put."""

@@ -2,7 +2,8 @@
 
 Either the member has only just started, or the row is not in memory. Both cases end within moments.
 So the get (``get.py``) is postponed, and starts again shortly. Each function also notes the reason
-in ``quorum``, so that the error can name it if the get reaches its deadline.
+in ``quorum``, the get's count of answers and failures, so that the error can name the reason if the
+get reaches its deadline.
 """
 
 from __future__ import annotations
@@ -26,7 +27,9 @@ def fail_if_just_started(state: NodeState, quorum: Quorum) -> bool:
 
 
 def try_read(state: NodeState, quorum: Quorum, read: Callable[[NodeState], object]) -> bool:
-    """Call ``read``. False if its rows are not in memory, and are being fetched from the disk."""
+    """Call ``read(state)`` without waiting for the disk. False if its rows are not in memory, and
+    are being fetched from the disk. If the runtime can repeat the present event instead, this
+    raises ``WouldBlock``."""
     try:
         state.reader.working_set.attempt(read, state)  # raises at a cold row, and fetches it
     except WouldBlock:

@@ -3,7 +3,8 @@
 An *operation* is the state machine of one request: a put, a get, or a request that is forwarded to
 another coordinator. It decides for itself, and returns effects. The table admits it, finds it by
 its request id, restarts it when the ring has changed, and drops it when it is done. Members and
-clients use the same table.
+clients use the same table. An operation has a ``deadline``, and a ``turn``: the time at which it
+wants its timer to fire next, as for a hedged read. Both are in monotonic seconds.
 
 A ``FastOperation`` is a cheaper form of an operation, for a healthy ring. The answers that it
 expects bypass this table. Before any other event reaches it, the table converts it into the
@@ -216,7 +217,7 @@ class PendingRequests[State: ProcessState]:
             load.admission.grow(id, message_bytes(message))
         turn = operation.turn
         effects = operation.on_reply(state, peer, message)
-        if operation.turn < turn and operation.id == id:
+        if operation.turn < turn and operation.id == id:  # ``_account`` sets the timer of a new id.
             self._set_timer(operation.turn, id)
         return self._account(id, operation, effects, now)
 
@@ -359,7 +360,7 @@ class PendingRequests[State: ProcessState]:
         Tombstone collection waits for those reads, whose repair could bring a deleted value back.
         Earlier reads that only wait to repair are dropped: the next read repairs.
         """
-        found: set[int] = set()
+        being_read: set[int] = set()
         for operation in self._all():
             if operation.id >= before:
                 # The table is sorted by id. An operation that takes a new id gets the highest so
@@ -373,8 +374,8 @@ class PendingRequests[State: ProcessState]:
                 self.state.counters["repairs_shed"] += 1
                 self.end(operation.id, self.state.clock.monotonic())
             else:
-                found |= read
-        return found
+                being_read |= read
+        return being_read
 
     # --- Timers -----------------------------------------------------------------------------------
 
@@ -410,6 +411,7 @@ class PendingRequests[State: ProcessState]:
         return min(self.timers[0][0], self.retries.due)
 
     def _set_timer(self, at: float, id: int) -> None:
+        """Add a timer. Lowering ``idle_until`` makes the runtime wake the node up in time."""
         heapq.heappush(self.timers, (at, id))
         if at < self.state.deadlines.idle_until:
             self.state.deadlines.idle_until = at

@@ -46,6 +46,7 @@ class Quorum:
 
     Args:
         further: other groups that need a quorum too, each as a pair ``(owners, needed)``.
+        address_of: names an owner in error texts.
 
     Attributes:
         groups: all groups, if there are several. ``owners`` are then the members of any of them.
@@ -173,8 +174,8 @@ class Quorum:
         if not all(owners for owners, _ in self.groups or [(self.owners, 0)]):
             # A group is empty: the level is ``LOCAL_QUORUM``, and this region has no owner.
             return FailedCode.UNAVAILABLE, no_copies_in(state.ring.topology, state.ring.region)
-        asked = len(self.owners) - len(self.failed)
-        text = f"only {asked} of {len(self.owners)} owners can answer"
+        able_count = len(self.owners) - len(self.failed)
+        text = f"only {able_count} of {len(self.owners)} owners can answer"
         if self.needed > len(self.owners):
             text = (
                 f"consistency={self.needed} needs more replicas than the {len(self.owners)} that "
@@ -225,7 +226,7 @@ def quorum_of(
             # The ring has regions, or the partition is moving: there may be several groups.
             groups += state.needs(level, owners)
         else:
-            groups.append((owners, replicas_needed(level, len(owners))))
+            groups.append((owners, replicas_needed(level, len(owners))))  # R or W
     if state.ring.regional and not is_read:
         # Add a group that needs no answers, so that the write is sent to all replicas.
         groups += [(replicas_of(owners), 0) for owners in owner_sets]

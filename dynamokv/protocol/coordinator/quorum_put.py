@@ -93,7 +93,7 @@ class QuorumPut(QuorumOperation[NodeState]):
 
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
         """Give each key a new version, whose vector clock covers the versions that it replaces."""
-        if state.reader.working_set.may_retry:
+        if state.reader.working_set.may_retry:  # This step has changed nothing so far.
             # If a row is not in memory, the runtime fetches it and repeats this step. But the step
             # must not be repeated once it has made versions. So the rows that the hints for
             # unreachable owners will need later are loaded now.
@@ -152,7 +152,8 @@ class QuorumPut(QuorumOperation[NodeState]):
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
-        """Note that a replica will not acknowledge."""
+        """Note that a replica will not acknowledge. ``untouched``, whether it has certainly stored
+        nothing, makes no difference here."""
         self.quorum.fail(NodeId(peer), reason)
         if peer == state.node_id:
             return self._give_up(f"the coordinator's own disk failed: {reason}")

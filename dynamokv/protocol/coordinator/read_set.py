@@ -68,12 +68,12 @@ class ReadSet:
             del local[len(self.local) :]  # The other owners were asked only about these keys.
         if self.is_split:
             local = self._only_owned(state, state.node_id, local)
-        for owner, found in self.answers.items():
+        for owner, theirs in self.answers.items():
             # There are answers already only if the local copy is read again (``must_reread``). An
             # answer that only confirmed the old copy is replaced by the new copy. The others are
             # filtered again, since more tombstones may have been collected in between.
-            is_same = found is self.local
-            self.answers[owner] = local if is_same else self._without_deleted(state, found, local)
+            is_same = theirs is self.local
+            self.answers[owner] = local if is_same else self._without_deleted(state, theirs, local)
         self.add_local(state.node_id, local, state.horizons.raised)
         return True
 
@@ -104,7 +104,8 @@ class ReadSet:
         return self.local is not None and self._raised != state.horizons.raised
 
     def add(self, state: NodeState, owner: NodeId, message: Message) -> str | None:
-        """Count the answer of another owner, or return why it cannot be used."""
+        """Count the answer of another owner and return ``None``, or return why the answer cannot be
+        used."""
         if self.must_reread(state) and not self.read_local(state):
             return "its answer cannot be checked, because the coordinator's own copy is unreadable"
         found = self.local  # Any answer but ``Fetched`` is taken for a ``DigestMatch``.
@@ -130,16 +131,16 @@ class ReadSet:
     def _checked(self, sent: list[bytes]) -> list[bytes]:
         """The records of an answer, with the local ones in place of those that it confirms. Raises
         ``ValueError`` if one is malformed."""
-        found = [*sent]
+        complete = [*sent]
         local = self.local or ()
         for at, record in enumerate(sent):
             if record == records.SAME:
                 if at >= len(local):
-                    return found[:at]  # The local copy was read again, and fewer records fit.
-                found[at] = local[at]
+                    return complete[:at]  # The local copy was read again, and fewer records fit.
+                complete[at] = local[at]
             elif record:
                 records.check(record)
-        return found
+        return complete
 
     def merged(self) -> list[bytes]:
         """The merge of all answers, key by key, as far as the shortest one goes."""
@@ -166,6 +167,7 @@ class ReadSet:
         """The records ``found``, without the versions below the horizon that ``local`` lacks. A key
         that has moved away from this node is left as it is: its horizon may still be here, but its
         local copy proves nothing."""
+        # ``believe`` returns the part of the other owner's record that is not known to be deleted.
         return [
             state.horizons.believe(key, it, held)
             if it is not held and is_replica(state.ring, state.node_id, key)

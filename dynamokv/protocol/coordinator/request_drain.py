@@ -32,7 +32,9 @@ class RequestDrain:
     ``poll_done``.
 
     Args:
-        refuse: tells a sender that its request was not started.
+        pending: the requests that this member has begun, and not finished.
+        refuse: is called with a sender and its request, and tells the sender that the request was
+            not started.
         stop_caching: ends reads from cached records, so that no later write waits for this member.
         handlers: the node's dispatch tables, by message type. ``begin`` overwrites the entries
             of client requests, so that those are refused.

@@ -8,6 +8,10 @@ in these ways would wait for its whole timeout.
 
 The repetition is the same message under the same id, so whichever answer comes first counts. Each
 message is repeated once at most, and flow control does not count it twice.
+
+A write goes to another region (data centre) only once, to a *relay*: an owner that passes it on to
+the other owners there. If the link to any member of another region breaks, the unanswered messages
+to that region are repeated at once, because that member may have been their relay.
 """
 
 from __future__ import annotations

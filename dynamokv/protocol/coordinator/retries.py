@@ -10,7 +10,8 @@ its *ticket*. Each retry starts from the beginning, because the coordinator may 
 several *worker* processes share one member, that member retries their calls.
 
 The table of pending requests passes each failure through ``Retries.intercept``, which holds it back
-if the call may wait. When the pause is over, the table calls ``release``.
+if the call may wait. When the pause is over, the table calls ``release``, whose ``Requeue`` effects
+make the runtime submit the calls again.
 """
 
 from __future__ import annotations
@@ -77,10 +78,10 @@ def may_recover(state: ProcessState, request: Any) -> bool:
 
 def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_waited: bool) -> float:
     """When to retry a request that has found too few owners; 0 if it has to fail."""
-    turn = state.clock.monotonic() + PAUSE_SECONDS
-    has_time = turn + LAST_ATTEMPT_SECONDS <= deadline
+    retry_at = state.clock.monotonic() + PAUSE_SECONDS
+    has_time = retry_at + LAST_ATTEMPT_SECONDS <= deadline
     # A call that has begun to wait goes on until shortly before its deadline.
-    return turn if has_time and (has_waited or may_recover(state, request)) else 0
+    return retry_at if has_time and (has_waited or may_recover(state, request)) else 0
 
 
 def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Failed:
@@ -178,7 +179,8 @@ class Retries:
         return passed
 
     def on_failed(self, ticket: int, call: FailedCall) -> list[Effect]:
-        """Let a call wait, or answer it."""
+        """Let a call wait for another attempt, and return no effects. Or return its ``Reply``, if
+        it must not or cannot wait."""
         state = self._state
         failure = call.failure
         deadlines = self._deadlines
@@ -195,8 +197,8 @@ class Retries:
             # In particular, a put that may have been applied never begins again: it could undo a
             # later write. Its coordinator has already tried to resend the version that it made.
             return [Reply(ticket, failure)]
-        turn = next_attempt(state, call.request, call.deadline, has_waited=ticket in deadlines)
-        if not turn or ticket < BACKGROUND_TICKETS:
+        retry_at = next_attempt(state, call.request, call.deadline, has_waited=ticket in deadlines)
+        if not retry_at or ticket < BACKGROUND_TICKETS:
             return [Reply(ticket, failure)]
         if self._last_id_before_close < inf:
             # This member is closing, so reply at once. ``call.failure`` may have become ``REPEAT``
@@ -207,9 +209,11 @@ class Retries:
             is_own = call.id > self._last_id_before_close and getattr(call.request, "again", False)
             return [Reply(ticket, failure if is_own else call.failure)]
         if call.failure.code == m.FailedCode.REPEAT:
-            turn = max(turn, min(self._backed_off(now), call.deadline - LAST_ATTEMPT_SECONDS))
+            retry_at = max(
+                retry_at, min(self._backed_off(now), call.deadline - LAST_ATTEMPT_SECONDS)
+            )
         self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))
-        self.due = min(self.due, turn)
+        self.due = min(self.due, retry_at)
         # Resetting ``idle_until`` makes the node work out anew when it has to wake up.
         state.deadlines.idle_until = -inf
         state.load.admission.enter(call.id, now, message_bytes(call.request), reads=False)
@@ -220,9 +224,9 @@ class Retries:
         cannot be kept per call: all atomic writes share one backoff."""
         if now > self._failing_until:
             self._failing_since = now
-        turn = now + min(BACKOFF_SHARE * (now - self._failing_since), BACKOFF_SECONDS_MAX)
-        self._failing_until = turn + LAST_ATTEMPT_SECONDS
-        return turn
+        retry_at = now + min(BACKOFF_SHARE * (now - self._failing_since), BACKOFF_SECONDS_MAX)
+        self._failing_until = retry_at + LAST_ATTEMPT_SECONDS
+        return retry_at
 
     def release(self, now: float) -> list[Effect]:
         """Begin the next attempt of each waiting call. If too little time is left, or the caller
@@ -230,9 +234,9 @@ class Retries:
         effects: list[Effect] = []
         for ticket, (_, request, deadline, failure) in [*self.waiting.items()]:
             self.forget(ticket)
-            left = deadline - now
-            if failure.code in NOT_SERVED and left >= LAST_ATTEMPT_SECONDS:
-                again = request._replace(budget_ms=round(left * 1000))
+            seconds_left = deadline - now
+            if failure.code in NOT_SERVED and seconds_left >= LAST_ATTEMPT_SECONDS:
+                again = request._replace(budget_ms=round(seconds_left * 1000))
                 effects.append(Requeue(Request(ticket, again)))
             else:
                 effects.append(Reply(ticket, failure))

@@ -7,6 +7,9 @@ Writes cannot be spread like that: two puts of a key at different coordinators m
 So writes go to the *first owner*, the head of the key's preference list, and all senders choose the
 same coordinator. A batch goes to the first owner of its first key, which spreads the batches of
 even one process over all owners.
+
+In one data centre, two attributes that are tested below are normally empty: ``ring.regional``, the
+levels that regions affect, and ``round_trips.distances``, the members outside the local network.
 """
 
 from __future__ import annotations
@@ -57,7 +60,9 @@ def route(
     state: ProcessState, request: Any, owners: tuple[NodeId, ...], id: int, now: float
 ) -> tuple[list[NodeId], float]:
     """The order in which a request tries the owners, and the seconds after which it is hedged (sent
-    to the next one too); 0 for never. It changes nothing, so any thread may call it."""
+    to the next one too); 0 for never. The order is empty if the request needs an owner in this
+    region, and there is none. The request's ``id`` rotates the order among equal owners. This
+    function changes nothing, so any thread may call it."""
     kind = type(request)
     answer_times = state.load.answer_times
     if state.ring.regional and getattr(request, "level", None) in LOCAL_MAJORITIES:
@@ -81,8 +86,8 @@ def route(
                 hedge_after = state.round_trips.forward_late  # also for its way to the others
         if kind is m.StatusRequest:
             # Ignore distances, zones and lags: the sender repeats this to reach each member.
-            turn = id % len(owners)
-            order = [*owners[turn:], *owners[:turn]]
+            start = id % len(owners)
+            order = [*owners[start:], *owners[:start]]
         return order, hedge_after
     if kind in ATOMIC:
         return atomic_route(state, request.names[0]), 0
@@ -93,8 +98,8 @@ def route(
         # The first owner is in another region, so take the first of the owners in this region.
         ranked = state.ring.owners[partition_of(state.ring.locate(request.names[0])[0])]
         first = next(filter(owners.__contains__, ranked))
-    turn = owners.index(first)
-    order = [*owners[turn:], *owners[:turn]]
+    start = owners.index(first)
+    order = [*owners[start:], *owners[:start]]
     laggards = None
     # If write quorums overlap (a majority, or ``ALL``), any owner may coordinate: its quorum tells
     # it of the writes that it has missed.

@@ -50,6 +50,9 @@ UNKNOWN_KEY: Final = (
 class SloppyGet(GetOp):
     """One ``GetRequest`` that needs no owner. Its stage is ``COLLECT`` until it has replied.
 
+    It extends the ordinary get, ``GetOp``, which calls ``_advance`` after each answer, ``_hedge``
+    when the timer fires at ``turn``, and ``_lose`` when R is out of reach.
+
     Attributes:
         quorum: counts the answers. Once the get spreads, ``quorum.owners`` lists all members that
             are asked, including the fallback members.

@@ -84,6 +84,11 @@ LONG_CONTEXT: Final = (
 class SloppyPut(PutOp):
     """One ``PutRequest`` that needs no owner.
 
+    It extends the ordinary put, ``PutOp``, whose ``on_timer`` is called at the time ``turn``. The
+    ``result`` of a quorum is ``WON`` at W acknowledgements, and ``LOST`` once W is out of reach.
+    ``first_reachable`` makes the quorum of a round that spreads, and its result is ``LOST`` from
+    the start if too few members can be asked.
+
     Attributes:
         writes: the keys and their new records.
         quorum: counts the acknowledgements of this round. ``quorum.owners`` lists all members that
@@ -134,6 +139,8 @@ class SloppyPut(PutOp):
         self, state: NodeState, keys: list[bytes], owners: tuple[NodeId, ...]
     ) -> bool:
         """Whether this node is an owner whose copy counts, and enough owners can store the put."""
+        # ``why_not`` and ``why_not_here`` are ``None`` for a peer that can be asked, and for an own
+        # copy that counts. ``groups`` has each set of owners that needs a quorum, with its W.
         up = {it for it in replicas_of(owners) if not state.why_not(it)} - state.peers.stalled
         groups = state.needs(self.request.level, owners)
         is_able = state.node_id in owners and not why_not_here(state, keys)

@@ -119,9 +119,10 @@ def first_reachable(
 ) -> Quorum:
     """The sloppy quorum of a key with these owners. It is formed among the first N members of the
     key's preference list that can be asked. ``passed_over`` has the members that have already
-    failed the request, each with the reason. ``extra`` is how many members are asked beyond N."""
+    failed the request, each with the reason. ``extra`` is how many members are asked beyond N. The
+    ``owners`` of the result are the members to ask, including the fallback members."""
     listed = state.preference_list(level, owners)
-    replicas = replicas_of(owners)
+    replicas = replicas_of(owners)  # the owners, and while the key moves also its future owners
     # Leave out fallback members that have not yet answered on a new connection, because they may be
     # unable to reach this node.
     unanswered = state.features.awaited.difference(replicas)

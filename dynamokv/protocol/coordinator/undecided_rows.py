@@ -1,5 +1,8 @@
 """Marks the atomic keys in a listing whose state Paxos may not have chosen.
 
+An *atomic* key is written by Paxos, so a write takes effect only if a majority of the key's owners
+(replicas) accepts it.
+
 The coordinator of a key listing or a backup (``scan.py``) merges the rows of a quorum of owners,
 and calls ``marked`` before it replies. For an atomic key, such a merge shows the latest proposal,
 which may be on one owner only and never take effect. So a row on which the owners differ gets a
@@ -63,6 +66,7 @@ def marked(
 
 
 def _differ(one: bytes, other: bytes) -> bool:
+    """Whether two records differ, and at least one has more than tombstones."""
     return one != other and (records.has_value(one) or records.has_value(other))
 
 

@@ -39,13 +39,16 @@ def start_in_turn[State: NodeState](
 ) -> list[Effect]:
     """Start a put or a round of Paxos while memory is short, or defer its request.
 
+    A request is deferred by the effect ``Defer``. The runtime then polls ``_ForMemory.may_go``
+    until the request has its *turn*, a reservation of its bytes.
+
     ``on_turn`` is called just before a deferred request is routed again. Paxos uses it to forget
     the request, which would otherwise seem to arrive twice.
     """
     state = pending.state
     origin = operation.origin
     request = operation.request
-    large = state.load.large_records
+    large = state.load.large_records  # the semaphore
     has_reservation = origin in large.turns  # It was deferred before, and now has its turn.
     is_background = origin.id < BACKGROUND_TICKETS  # the member's own, such as an eviction
     # While incoming messages queue up, the table of pending requests refuses some new requests. It
@@ -58,6 +61,7 @@ def start_in_turn[State: NodeState](
         is_put = type(request) is PutRequest
         kept = compress(keys, request.contexts) if is_put else dict.fromkeys(keys)
         size_bytes = sum([size_of(state.store.peek(key, head=True) or b"") for key in kept])
+        # ``merges`` counts the large writes of peers that are half merged.
         would_overtake_merge = large.merges and _is_barrier(keys)
         if size_bytes > LARGE_RECORDS_BYTES or would_overtake_merge:
             return [Defer(origin, request, _ForMemory(large, origin, size_bytes, on_turn))]

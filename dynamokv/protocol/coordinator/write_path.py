@@ -23,6 +23,7 @@ from dynamokv.records.keys import partition_of
 from dynamokv.util.classes import constructor
 from dynamokv.wire.messages import Message
 
+# Each of these functions builds the same object as a call of its class, but faster.
 _new_send = constructor(Send)
 _new_write = constructor(Write)
 _new_write_failed = constructor(WriteFailed)
@@ -41,6 +42,7 @@ def admit[State: NodeState](
     # Only the application's own requests are forwarded, so that none goes round in circles.
     if origin.peer == LOCAL:
         partitions = (partition_of(state.ring.locate(name)[0]) for name in request.names)
+        # A reason if the disk refuses writes, or this copy may have lost some; else ``None``.
         unfit = state.health.why_not(eligibility.COORDINATE, partitions)
         if unfit or not is_first or not state.ring.owns(request.names[0]):
             return pending.forward(origin, request)
@@ -56,7 +58,8 @@ def replicate(
     state: NodeState, id: int, rows: Iterable[Row] | None, message: Message, peers: Sequence[bytes]
 ) -> list[Effect]:
     """Store these rows, if this node takes part, and send the message to the other owners.
-    Once the rows are durable, the runtime reports ``Written`` with this request id."""
+    ``rows`` is ``None`` if this node stores nothing. Otherwise the runtime reports ``Written`` with
+    this request id once the rows are durable, or ``WriteFailed`` if the disk refuses them."""
     effects: list[Effect] = []
     if rows is not None:
         staged = state.reader.stage(rows)  # Later writes see the rows before they are durable.
