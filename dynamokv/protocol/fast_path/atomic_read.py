@@ -52,12 +52,13 @@ class FastAtomicRead(FastRead):
     def start(
         self, pending: PendingRequests[ExtendedState], updater: RegisterUpdater, others: Owners
     ) -> list[Effect] | None:
-        """Send the Prepare. ``None`` leaves the read to the general path, without any effect."""
+        """Send the Prepare to one or all of ``others``, the key's other owners. ``None`` leaves the
+        read to the general path, without any effect."""
         state = pending.state
         [key] = self.keys
         partition = partition_of(key)
         try:
-            found = may_be_decided(state, key)
+            found = may_be_decided(state, key)  # the durable promise, record and register
         except StorageError:
             return None
         if found is None:
@@ -99,7 +100,8 @@ class FastAtomicRead(FastRead):
         return effects
 
     def finish(self, state: ExtendedState) -> list[Effect] | None:
-        """Reply with the value. ``FastQuorums`` calls this when a peer's digest has matched."""
+        """Reply with the value. ``FastQuorums``, which counts the answers, calls this when a peer's
+        digest has matched. ``None`` leaves the reply to the general operation."""
         _, record, register = self.found
         outcome = read(register, state.clock.wall_ms())
         if outcome is None or self.epoch != state.ring.epoch:

@@ -45,7 +45,7 @@ class FastAtomicWrite(FastWrite):
         accept, sent: the proposal, and the effects that carry it, kept for retransmission.
         outcomes: the result of each call.
         asked, coordinator: the owners that may answer, and the owner that has to be in the
-        majority, which is this member.
+            majority, which is this member.
         written: the new records, for read leases.
     """
 
@@ -109,7 +109,7 @@ def coordinate_for(
     calls = calls_of(request)
     if (proposed := updater.apply_without_prepare(keys, calls)) is None:
         return None
-    ballots, keys, made, outcomes = proposed
+    ballots, keys, made, outcomes = proposed  # ``made``: the new record of each key
     # The Accept carries the outcomes of the calls, from which the submitter makes its reply.
     # ``brief`` encodes an outcome. It leaves the value out if the call itself has written that
     # value, because the submitter has it already.

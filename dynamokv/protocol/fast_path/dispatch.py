@@ -4,6 +4,10 @@ The fast path serves the common requests of a healthy ring with less CPU time. T
 receives all of a member's events, tries these handlers first while this member is healthy. A
 handler returns the effects to carry out, or ``None`` to leave its event to the general path, which
 can handle every case.
+
+A message carries the ``version`` of the ring under which its sender chose the owners, and its
+``budget_ms``, the time that it had left when it was sent. ``queue_delay`` knows how long the
+message has waited since.
 """
 
 from __future__ import annotations
@@ -33,7 +37,8 @@ _ANSWERS: Final = m.DigestMatch, Promise, Nack, m.AtomicDone, m.AtomicBatchDone
 
 
 class FastPath:
-    """The fast path of one member.
+    """The fast path of one member. ``pending`` is its table of unanswered requests, and ``general``
+    the general path's coordinator of atomic (Paxos) keys.
 
     Attributes:
         requests: handlers of the requests of this process's application.

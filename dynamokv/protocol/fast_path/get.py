@@ -1,9 +1,9 @@
 """A get of ordinary keys on the fast path: a digest read with R = 2.
 
 This member reads its own records, and sends their digests to one other owner (replica). If that
-owner answers that the digests match its records, ``FastQuorums`` calls ``FastGet.finish``, which
-replies. If they differ or the answer is late, the general ``GetOp`` takes over, which asks further
-owners, merges versions and repairs.
+owner answers that the digests match its records, ``FastQuorums``, which counts the answers, calls
+``FastGet.finish`` to reply. If they differ or the answer is late, the *general path* takes over:
+the slower ``GetOp``, which asks further owners, merges versions and repairs.
 
 A ``FastGet`` only holds data, and has no handlers. ``start`` makes and registers it, and ``full``
 turns it into the general operation.

@@ -1,5 +1,8 @@
 """A put of ordinary keys on the fast path, with W = 2.
 
+The fast path serves the usual requests of a healthy ring with less CPU time, and leaves all others
+to the *general path*, which handles every case.
+
 For each key, this member makes a new version, which supersedes the versions that the writer's
 causal context covers. Without a context, it supersedes all versions that this member holds.
 

@@ -125,8 +125,8 @@ class FastQuorums:
         is_own = owner == state.node_id
         # With this answer, at least two owners have the write, and the coordinator is one of them.
         has_quorum = bool(yes) and (owner == write.coordinator or write.coordinator in yes)
-        lacks_own = has_quorum and not is_own and state.node_id not in yes
-        if owner in yes or (lacks_own and not write.awaits_own_disk):
+        lacks_own_write = has_quorum and not is_own and state.node_id not in yes
+        if owner in yes or (lacks_own_write and not write.awaits_own_disk):
             # A duplicate, or both peers were quicker than this member's disk. The general path
             # knows whether to wait for the disk.
             return self.on_answer(owner, stored)
@@ -134,7 +134,7 @@ class FastQuorums:
         now = state.clock.monotonic()
         if not is_own and (asked_at := state.load.credit.give_back(owner, id, now)) is not None:
             state.load.answer_times.answered(owner, m.Replicated, now - asked_at, now)
-        if lacks_own or not has_quorum:
+        if lacks_own_write or not has_quorum:
             return []
         self.pending.end(id, now)
         return state.acknowledge(write, write.reply, write.written)
@@ -142,8 +142,8 @@ class FastQuorums:
     def on_siblings(self, owner: Any, stored: Any) -> list[Effect] | None:
         """An owner has stored a write beside versions that it does not replace."""
         write = self.pending.operations.get(stored.id)
-        is_stored = isinstance(write, FastWrite) and write.keeps_siblings
-        return self.on_stored(owner, stored) if is_stored else self.on_answer(owner, stored)
+        counts_as_stored = isinstance(write, FastWrite) and write.keeps_siblings
+        return self.on_stored(owner, stored) if counts_as_stored else self.on_answer(owner, stored)
 
     def on_answer(self, peer: Any, answer: Any) -> list[Effect] | None:
         """Handle any other answer. Usually it completes a read, or its request has ended."""
