@@ -110,11 +110,11 @@ class Admission:
 
     def grow(self, id: int, size: int) -> None:
         """Add the size of an answer to its request."""
-        began, reads, request, answers, before = self._held[id]
-        answers += size
-        held = max(before, request + answers)
-        self._held[id] = began, reads, request, answers, held
-        self.bytes += held - before
+        began, reads, request_bytes, answer_bytes, held_before = self._held[id]
+        answer_bytes += size
+        held = max(held_before, request_bytes + answer_bytes)
+        self._held[id] = began, reads, request_bytes, answer_bytes, held
+        self.bytes += held - held_before
 
     def trail(self, id: int) -> float:
         """Mark a read as answered: the rest is background work. Returns when it began."""

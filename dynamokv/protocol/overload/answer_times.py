@@ -185,16 +185,16 @@ class AnswerTimes:
         routing of puts passes a tolerance, so that a put avoids the key's first owner only for a
         clear gain. The reason is that puts at two different coordinators may become siblings.
         """
-        current = {}
+        lag_of = {}
         queueing = 0
         for peer in peers:
             lag, expires = self.lags.get(peer, (0.0, inf))
-            current[peer] = lag if now < expires else 0.0
-            queueing += 1 if current[peer] > QUEUEING_SECONDS else 0
-        if 2 * queueing > len(current):
+            lag_of[peer] = lag if now < expires else 0.0
+            queueing += 1 if lag_of[peer] > QUEUEING_SECONDS else 0
+        if 2 * queueing > len(lag_of):
             return {}  # the ring is overloaded
-        similar = 2 * min(current.values(), default=0.0) + tolerance
-        return {peer: lag for peer, lag in current.items() if lag > similar}
+        similar_lag_max = 2 * min(lag_of.values(), default=0.0) + tolerance
+        return {peer: lag for peer, lag in lag_of.items() if lag > similar_lag_max}
 
     def forget(self, peer: bytes) -> None:
         """Drop what is known of a peer whose connection has ended."""

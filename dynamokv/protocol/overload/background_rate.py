@@ -13,6 +13,7 @@ The latencies of the foreground come to ``answered``. Twice a second, ``tick`` d
 It lowers the rate if the foreground was *hindered*, that is, slower than usual, or if a peer has
 sent a notice that the peer's foreground was hindered. Otherwise it raises the rate. The rate is
 kept as ``share``: a multiple of the *base rate*, which is the configured limit or else a default.
+A *decision* is one such adjustment, and the *floor* is the lowest rate that a decision may choose.
 
 Rules:
     - The rate halves at each decision while requests take longer than usual, or the event loop is
@@ -177,8 +178,8 @@ class BackgroundRate:
         self._lag = 0.0  # of the event loop, at the last decision
         # The tasks that wait, oldest first, each with the time at which it loses its turn.
         self._queue: dict[Hashable, float] = {}
-        self._suspended_until = -math.inf
-        self._rests_until: dict[Hashable, float] = {}
+        self._suspended_until = -math.inf  # see ``suspend``
+        self._rests_until: dict[Hashable, float] = {}  # by task; see ``rest``
 
     @property
     def bytes_per_second(self) -> float:
@@ -297,12 +298,12 @@ class BackgroundRate:
             return False
         mean = (self._total - self._distant_total) / (self._count - self._distant_count)
         usual = mean if self._usual_latency is None else self._usual_latency
-        is_unused = used < self.floor  # background work cannot have caused the latency
+        is_background_idle = used < self.floor  # background work cannot have caused the latency
         # A lasting latency becomes the usual one, so that a ring that is slow permanently repairs
         # itself at the full rate again.
         if mean <= usual:
             self._usual_latency = usual + (mean - usual) / USUAL_FALL_DECISIONS
-        elif is_unused or self.share <= self.floor:
+        elif is_background_idle or self.share <= self.floor:
             self._usual_latency = usual + (mean - usual) / USUAL_RISE_DECISIONS
         return mean > usual * LATENCY_RATIO + LATENCY_SECONDS
 

@@ -123,11 +123,11 @@ class Credit:
         window.answered = asked
         # Earlier messages that are past their deadlines were lost, and return their credit too.
         while window.questions:
-            first = next(iter(window.questions))
-            _, before, deadline = window.questions[first]
-            if before >= asked or deadline > now:
+            oldest_id = next(iter(window.questions))
+            _, oldest_asked, deadline = window.questions[oldest_id]
+            if oldest_asked >= asked or deadline > now:
                 break
-            window.remove(first)
+            window.remove(oldest_id)
         if peer in self.short:
             window.probe_pauses.reset()
             if window.bytes < self._bytes_max and len(window.questions) < self._messages_max:
@@ -185,8 +185,8 @@ class Credit:
             # ``forward_late`` is the time after which a coordinator's answer is late.
             if asked + self._round_trips.forward_late >= now:
                 return False  # This answer is not overdue, and those after it are younger.
-            is_passed = at_one and asked < window.answered
-            if not is_passed and now < deadline + limits.ANSWER_LOST_SECONDS:
+            is_overtaken = at_one and asked < window.answered
+            if not is_overtaken and now < deadline + limits.ANSWER_LOST_SECONDS:
                 return True
         return False
 

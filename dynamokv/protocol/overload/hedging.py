@@ -4,6 +4,9 @@ A hedge cuts the tail latency of reads (Dean and Barroso, "The Tail at Scale", 2
 of redundant work. Without a budget, hedging doubles the load of a ring that is slow because it is
 overloaded (scylladb/scylladb#3156).
 
+This class holds only the policy. ``AnswerTimes`` passes it the times of recent reads (``adapt``). A
+read sets its timer by ``delay`` or ``early``, and takes a token from ``budget`` for each hedge.
+
 Rules:
     - A read is late after the 95th percentile of this node's recent answer times. The delay is at
       least a floor and at most the setting ``hedge_after``. The round trips to far owners are left

@@ -3,12 +3,14 @@ queue.
 
 An overloaded member that works through its queue serves requests whose senders have given up, and
 so never catches up. A request cannot simply carry its deadline, because the clocks of two machines
-differ. But the two clocks run at nearly the same rate. Each frame with requests carries the
-sender's clock reading. The frame's *difference* is the local clock on arrival minus that reading.
-It equals the clock offset plus the time in transit. The smallest difference seen is the offset plus
-the shortest transit. If a frame's difference exceeds that minimum, the excess is time spent in
-queues: the sender's, the network's, or this node's own. LEDBAT measures queues in the same way (RFC
-6817).
+differ. But the two clocks run at nearly the same rate.
+
+A *frame* is one network message, which may hold several requests. Each frame with requests carries
+the sender's clock reading. The frame's *difference* is the local clock on arrival minus that
+reading. It equals the clock offset plus the time in transit. The smallest difference seen is the
+offset plus the shortest transit. If a frame's difference exceeds that minimum, the excess is time
+spent in queues: the sender's, the network's, or this node's own. LEDBAT measures queues in the same
+way (RFC 6817). A frame is *late* if that time is at least ``limits.QUEUE_SECONDS``.
 
 The runtime calls ``stamped`` for each such frame. Before the core serves a request of that frame,
 it asks ``is_over`` and ``is_behind``.
