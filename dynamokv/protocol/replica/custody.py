@@ -18,8 +18,9 @@ There are two kinds of proof that an owner has a write:
   (``on_copied``). Then only the rows that were written in that phase still need a receipt, so the
   partition is not sent twice.
 
-Atomic keys need no proof of their own. Their writes are on a majority of the owners before they are
-acknowledged, and no move ends before it has copied from at least one owner of every majority.
+Atomic (Paxos) keys need no proof of their own. Their writes are on a majority of the owners before
+they are acknowledged, and no move ends before it has copied from at least one owner of every
+majority.
 
 A backup reads each partition from the members that owned it when its snapshot was taken, even if
 the partition has moved since. So a former owner keeps the rows while a snapshot needs them
@@ -194,7 +195,7 @@ class Custody:
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Begin a proof for each of these partitions that leaves this member, or is about to."""
         ring = self._ring
-        before = self._replicated
+        replicated_before = self._replicated
         if ring.topology is None:
             self._replicated = None
             self.proofs = {}
@@ -203,15 +204,15 @@ class Custody:
         # ``replicas`` are the members that take a partition's writes, in a joint move also its next
         # owners.
         replicated = {p for p in changed if ring.node_id in ring.replicas(p)}
-        self._replicated = ((before or set()) - changed) | replicated
-        if before is None:
+        self._replicated = ((replicated_before or set()) - changed) | replicated
+        if replicated_before is None:
             # An earlier run may have left rows anywhere, and what it has noted is gone.
             has_rows = _may_have_rows(self._reader, b"", row_keys.END_OF_DATA)
             self.proofs = {p: MoveProof() for p in sorted(changed - replicated) if has_rows}
             return
         # The partitions that have moved away. If this member saw the joint phase of a move, it
         # keeps the proof that it began then.
-        for partition in sorted((changed & before) - replicated):
+        for partition in sorted((changed & replicated_before) - replicated):
             self.proofs.setdefault(partition, MoveProof())
         # This member still has a current copy of the following partitions, and so owes nothing of
         # them. If a move in its joint phase is taking one of them away, note the keys that are

@@ -121,7 +121,7 @@ class DamagedPartitions(dict[int, PartitionDamage]):
             # The partition became readable, or more was lost since this exchange began.
             return None
         damage.given[peer] = left_out
-        lacking = damage.lost
+        lacking = damage.lost  # becomes the lost ranges that no owner's copy has included so far
         for ranges in damage.given.values():
             lacking = _common(lacking, ranges)
         return None if lacking or {*others} - damage.given.keys() else self.pop(partition)

@@ -38,7 +38,9 @@ class DoubtCause(IntEnum):
     DAMAGE = 1
     """The store has lost writes of unknown keys, as with a damaged log."""
     OLDER_COPY = 2
+    """The data directory is older than another member remembers it."""
     LOST_OWNERS = 3
+    """Other owners of the partitions are gone."""
     GIVEN_UP = 4
     """The store was damaged, and the damaged records are given up: writes have replaced them, or an
     operator has accepted the loss."""

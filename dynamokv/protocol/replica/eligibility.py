@@ -3,7 +3,8 @@
 Quorums rely on each replica to remember what it has acknowledged. A copy that may lack writes must
 therefore not count. Its partition is said to be *in doubt*. Each *use* below is the tuple of the
 conditions that forbid it. ``ReplicaHealth.why_not`` takes a use, and returns the first of its
-conditions that holds.
+conditions that holds, or ``None`` if the copy may be used. For example, a get counts this member's
+own answer only if ``why_not(COUNT, partitions)`` is ``None``.
 """
 
 from __future__ import annotations

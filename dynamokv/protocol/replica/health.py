@@ -120,8 +120,8 @@ class ReplicaHealth:
             return eligibility.STALLED
         # ``has_loss`` also knows of corrupt files that no read has met yet. Damage counts only if
         # another owner can repair it. A sole owner serves what it can read.
-        waiting = (unreadable.has_loss(it) and len(ring.owners[it]) > 1 for it in partitions)
-        return DAMAGED if DAMAGED in use and any(waiting) else None
+        awaits_repair = (unreadable.has_loss(it) and len(ring.owners[it]) > 1 for it in partitions)
+        return DAMAGED if DAMAGED in use and any(awaits_repair) else None
 
     def status(self) -> dict[str, str]:
         """The uses for which some partition of this member is not fit, each with the reason."""
@@ -214,8 +214,8 @@ class ReplicaHealth:
         damaged = set(partitions)
         # ``cannot_read`` drops the partition's tree, and adds the partition to ``unreadable``. It
         # returns whether that is new.
-        news = [partition for partition in damaged if self._trees.cannot_read(partition)]
-        self._on_damage(damaged, bool(news))
+        newly_damaged = [partition for partition in damaged if self._trees.cannot_read(partition)]
+        self._on_damage(damaged, bool(newly_damaged))
 
     def on_lost_record(self, partition: int) -> None:
         """A write replaces a damaged record. Its key is readable again, but may be out of date."""

@@ -26,9 +26,10 @@ leaves later hints to the count. ``counted`` says that the cursor has reached th
 totals are complete. A partition with an unreadable hint counts as having hints, so that none of its
 tombstones is collected.
 
-Hints are read in pages. If the first row of a page is cold (not in memory), ``WouldBlock`` is
-raised, and the caller tries again later. At a later cold row, the page just ends. So an empty page
-means that there are no hints, never that they are cold.
+Hints are read in pages, whose size the *read budget* limits, so that the event loop is not held up.
+If the first row of a page is cold (not in memory), ``WouldBlock`` is raised, and the caller tries
+again later. At a later cold row, the page just ends. So an empty page means that there are no
+hints, never that they are cold.
 
 Sources: Dynamo (DeCandia et al., SOSP 2007), section 4.6.
 """
@@ -284,9 +285,9 @@ class HintStore:
         """For alerts and metrics, the targets whose limit is reached: the largest hints that were
         refused still do not fit. If no refusal is known, as after a restart, a target counts as
         full when less than a hundredth of the limit is free."""
-        least = min(self._target_bytes, self._all_bytes) // 100
+        room_min = min(self._target_bytes, self._all_bytes) // 100
         targets = sorted({*self.by_target, *self._refused})
-        return [it for it in targets if not self._has_room(it, self._refused.get(it, least))]
+        return [it for it in targets if not self._has_room(it, self._refused.get(it, room_min))]
 
     def forget_refusals(self, absent: Container[NodeId]) -> None:
         """Forget the refused hints of each target that is up again, and has no hints left. That
@@ -431,9 +432,9 @@ class HintStore:
         """The row of each hint, with its old and its new value."""
         changes = []
         for key, record in zip(keys, new, strict=True):
-            at = row_keys.hint_row(target, key)
-            before = None if self._is_absent(at) else self._read(at)
-            changes.append((at, before, self._merged(at, before, kind, record)))
+            hint_key = row_keys.hint_row(target, key)
+            before = None if self._is_absent(hint_key) else self._read(hint_key)
+            changes.append((hint_key, before, self._merged(hint_key, before, kind, record)))
         return changes
 
     def _merged(
@@ -511,7 +512,8 @@ class HintStore:
         return page._replace(next=max(seen) + b"\x00") if seen else page
 
     def _fill(self, page: HintPage, found: Iterable[tuple[bytes, bytes]], items: int) -> None:
-        """Add hints to a page, one by one, so that it keeps those before an unreadable row."""
+        """Add the hint rows ``found`` to a page, one by one, so that the page keeps the hints
+        before an unreadable row. The generator adds each hint as the read budget draws it."""
 
         def added() -> Iterator[tuple[bytes, bytes]]:
             for row in (rest := iter(found)):
@@ -621,7 +623,9 @@ class HintStore:
         strays: list[tuple[bytes, bytes]],
         items: int = limits.HINT_COUNT_ITEMS,
     ) -> bool:
-        """Add a page of these hints to the totals. Returns whether it was the last."""
+        """Add a page of the hint rows ``found`` to the totals, and its strays to ``strays``.
+        Returns whether it was the last page. The generator counts each hint as the read budget
+        draws it."""
 
         def counted() -> Iterator[tuple[bytes, bytes]]:
             for hint_key, value in found:

@@ -4,6 +4,9 @@ run::
 
     identity row = CBOR [version = 1, node id, actor, clean, clock ceiling]
 
+The actor id is kept only after a clean shutdown, because a crash may have lost writes that were
+made under it.
+
 Sources: riak_kv issues 679, 1094 and 1643 (actor epochs after amnesia).
 """
 

@@ -39,7 +39,8 @@ from dynamokv.records.registers import EMPTIED_BYTES_MAX, is_emptied
 from dynamokv.wire.messages import RefusedReason, Scan, Scanned
 
 LISTINGS: Final = "listings"
-"""The name, in the read budget, of the listings that this member coordinates."""
+"""The name, in the read budget, of the listings that this member coordinates. The *read budget*
+limits the share of the time in which such reads may make the event loop wait for the disk."""
 
 PARTITIONS_AHEAD: Final = 8
 """How many of the following partitions a listing fetches ahead when it meets a cold one."""

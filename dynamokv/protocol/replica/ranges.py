@@ -10,10 +10,10 @@ Rules:
     - Deleted and expired rows count towards the limits on the work for one answer, and the answer's
       cursor is the last row examined. Otherwise a run of tombstones, as at the head of a queue,
       would block the member, or never be passed.
-    - A deleted atomic key is not simply left out, because a delete that one owner has accepted may
-      never be chosen by Paxos. The key goes into ``doubtful`` instead, with the digest of its
-      record. If a majority reports the same digest, the delete was chosen, and the key needs no
-      read.
+    - A deleted *atomic* key, one that is written by Paxos, is not simply left out, because a delete
+      that one owner has accepted may never be chosen. The key goes into ``doubtful`` instead, with
+      the digest of its record. If a majority reports the same digest, the delete was chosen, and
+      the key needs no read.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
     # No item has an empty sort key, and an empty cursor would mean the end of the range.
     start = prefix + (wanted.start or b"\0")
     end = prefix + wanted.stop if wanted.stop else end_of_prefix(prefix)
-    found: list[bytes] = []
+    found: list[bytes] = []  # the sort keys that have a value
     doubtful: list[bytes] = []
     monotonic = state.clock.monotonic
     is_atomic = is_atomic_row(prefix)

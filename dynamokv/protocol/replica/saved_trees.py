@@ -21,6 +21,7 @@ journal, equal to the store:
 - Nothing is loaded from a store that has lost unknown rows, or for a quarantined partition.
 
 This module writes nothing itself: ``rows_for`` adds its rows to each batch of the store's writes.
+A row is a key and a value, and the value ``None`` deletes the key.
 
 Small trees are quickly built, so they are saved only at a clean stop, and the saved row is deleted
 at the tree's first change. The same holds for all trees of a member that is in memory or has little
@@ -188,9 +189,11 @@ class SavedTrees:
             it for it in self._trees.by_partition if it in self._behind or it not in self._saved
         ]
         # Peers may keep writing, so a tree that has changed again waits for the last batch.
-        first = [it for it in changed if it not in self._saved_by_stop]
-        needs_batch = self._has_space and any(map(self._trees.rows, first))
-        self._want(sorted(first if needs_batch else changed, key=self._trees.rows, reverse=True))
+        not_yet_saved = [it for it in changed if it not in self._saved_by_stop]
+        needs_batch = self._has_space and any(map(self._trees.rows, not_yet_saved))
+        self._want(
+            sorted(not_yet_saved if needs_batch else changed, key=self._trees.rows, reverse=True)
+        )
         return needs_batch
 
     def _want(self, partitions: list[int]) -> None:
@@ -398,7 +401,7 @@ class SavedTrees:
         """The usable trees, and the journal's positions at which they were saved."""
         trees = self._trees
         journal = self._journal
-        found = dict[int, PartitionTree]()
+        loaded = dict[int, PartitionTree]()
         positions = dict[int, int]()
         for key, data in self._reader.scan_visible(TREE_ROWS, TREE_SEAL_ROW):
             partition = _partition(key)
@@ -411,12 +414,12 @@ class SavedTrees:
             # ``unknown`` has the owned partitions that have no tree in memory yet.
             if is_valid and partition in trees.unknown and not is_lost:
                 with suppress(ValueError):
-                    found[partition] = _decode(data, trees.seed, ExpiryIndex(trees.index_room))
-            if is_sealed and partition in found:
+                    loaded[partition] = _decode(data, trees.seed, ExpiryIndex(trees.index_room))
+            if is_sealed and partition in loaded:
                 positions[partition] = _position_in(data)
             elif is_valid:
                 self._obsolete.add(key)
-        return found, positions
+        return loaded, positions
 
     def _replay(
         self, journal: TreeJournal, found: dict[int, PartitionTree], positions: dict[int, int]

@@ -227,7 +227,7 @@ class MerkleTrees:
                 if not (self.build and self.build.is_reading(partition)):
                     continue
             elif key in tree.after:
-                # A queued change already has the current head.
+                # ``tree.after`` queues the changes that are not hashed yet, each with its new head.
                 before[key] = tree.after[key]
                 continue
             before[key] = visible(key)
