@@ -129,11 +129,12 @@ def _not_removed(adds: dict[bytes, Add], sibling: SetState) -> Iterable[tuple[by
         assert add.dot is not None, "only stored siblings are merged"
         held = sibling.adds.get(id)
         if held is None:
+            # The sibling lacks the add. If it has seen the add, it has removed all its items.
             if not covers(sibling.seen, add.dot) and id not in sibling.recent:
                 yield id, add
         elif held.items == add.items:
             yield id, add
         else:
-            kept = set(held.items)
+            kept = set(held.items)  # Only the items that both sides still have stay.
             if left := [item for item in add.items if item in kept]:
                 yield id, Add(add.dot, left)

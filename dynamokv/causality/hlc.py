@@ -88,6 +88,7 @@ class HybridClock:
         ahead of the wall clock."""
         if time <= self.last:
             return True
+        # The wall clock must show at least this, or must have shown it before.
         needed_ms = (time >> COUNTER_BITS) - self.drift_max_ms
         if needed_ms > wall_ms and needed_ms > self.reached_ms():
             return False
