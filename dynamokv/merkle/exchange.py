@@ -22,10 +22,9 @@ at any moment. If the trees differ, the steps are::
 ``EDGE`` stands for either end of the partition. A *digest* is the hash of a record.
 
 Rules:
-    - A difference only causes records to be compared and merged. Concurrent writes, late or
-      - Concurrent writes, late or repeated answers, and hash collisions never lose or change a
-        record, because a difference only causes records to be compared and merged. At worst they
-        cost an extra comparison, or leave a difference to the next exchange.
+    - Concurrent writes, late or repeated answers, and hash collisions never lose or change a
+      record, because a difference only causes records to be compared and merged. At worst they
+      cost an extra comparison, or leave a difference to the next exchange.
     - Leaves that differ are compared again a moment later. A write that was on its way to one side
       has arrived by then, so it does not cause both stores to be read.
     - Keys are compared in key order, as stores read them: one pass over the partition on either
@@ -202,10 +201,10 @@ class Exchange:
         seed = self._tree.seed
         salted = self._tree.seed ^ self.salt
         digest_of = self._digest_of
-        listed = table_of(self._leaves)
+        is_differing = table_of(self._leaves)
         page = self._page
         for key, record in rows:
-            if not listed[xxh3_64_intdigest(key, seed) % LEAVES]:
+            if not is_differing[xxh3_64_intdigest(key, seed) % LEAVES]:
                 continue
             if len(page) == LISTED_MAX:
                 self._end = key
@@ -346,6 +345,7 @@ class Listing:
         self._digest_of = digest_of
         self._listed = table_of(question.leaves)
         pairs = zip(question.hashes, question.digests, strict=True)
+        # The asker's keys that are not matched yet: (hash, digest) -> index in the question.
         self._places = {pair: index for index, pair in enumerate(pairs)}
         self._found = bytearray(len(question.hashes))
         self._keys: list[bytes] = []
@@ -358,12 +358,12 @@ class Listing:
         digest_of = self._digest_of
         seed = self._seed
         salted = seed ^ question.salt
-        listed = self._listed
+        is_differing = self._listed
         end = question.end
         for key, record in rows:
             if not is_before(key, end):
                 return self._answer(end)
-            if not listed[xxh3_64_intdigest(key, seed) % LEAVES]:
+            if not is_differing[xxh3_64_intdigest(key, seed) % LEAVES]:
                 continue
             pair = xxh3_64_intdigest(key, salted), digest_of(record)
             index = self._places.pop(pair, None)
@@ -403,10 +403,10 @@ class RangeListing:
 
     def on_rows(self, rows: Rows, following: bytes) -> DifferingRanges | None:
         question = self._question
-        listed = self._listed
+        is_differing = self._listed
         seed = self._seed
         for key, record in rows:
-            if listed[xxh3_64_intdigest(key, seed) % LEAVES] and is_before(key, question.end):
+            if is_differing[xxh3_64_intdigest(key, seed) % LEAVES] and is_before(key, question.end):
                 self._ranges.add(key, self._digest_of(record))
         if following != EDGE and is_before(following, question.end):
             self.start = following

@@ -6,6 +6,11 @@ repeats the ``id`` of its question. ``version`` is the asker's version of the ri
 
 A *cursor* is a key, or ``EDGE``. At the start of a range ``EDGE`` means the first key of the
 partition, and at its end the position after the last key.
+
+``@message`` gives each type its number on the wire, and its traits. A message with the trait
+``NEEDS_STORED_TOPOLOGY`` or ``COMPARISON`` waits until the receiver has stored the asker's ring.
+The annotations say how a received field is validated: a ``Parallel`` list has as many items as the
+list before it, and a ``Bulk`` is an integer that counts towards the size of its message.
 """
 
 from __future__ import annotations
