@@ -1,5 +1,8 @@
 """Row counts for each bucket of one partition, so that a count or a listing need not scan it.
 
+A *bucket* is a namespace of keys. The Merkle tree of a partition reports each changed row to
+``BucketCounts.replace``.
+
 A bucket has up to three *groups* of rows: its items (the keys of an ordered bucket), its counters,
 and its other keys. A group is named by the prefix that the names of its rows share. Each write has
 to update four sums for its group. To do that in one addition, the sums are packed into one number
@@ -156,6 +159,8 @@ def groups_with(prefix: bytes) -> tuple[bytes, ...]:
 
 
 def _group_of(key: bytes) -> bytes:
+    """The name of a row's group: its bucket, and for an item or a counter also the bytes with which
+    all keys of that kind begin."""
     bucket = bucket_prefix(key)
     if key.startswith(_MARKS, end := len(bucket)):
         bucket += ITEMS if key.startswith(ITEMS, end) else COUNTERS

@@ -21,10 +21,10 @@ some ring, so its token says that ``sibling_cap`` does not apply.
 A *rewrite* stores a value again in another form. It must not hide a concurrent write, so its token
 asks for a version that is older than any such write.
 
-Members below feature level 20 refuse the tokens of copies and of rewrites.
+Members below feature level (protocol version) 20 refuse the tokens of copies and of rewrites.
 
-The members share the key of the checksum. It is part of the topology record, and never sent to
-clients.
+The members share the secret key of the checksum, ``context_key``. It is part of the ring's topology
+record, and never sent to clients. ``row_key`` is the key to which a token is bound.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The first bytes, or *mark*, by which a stored value says that it is a cache entry, which a full
 member may evict. Applications write the mark, and members look for it.
 
-An ordinary value gets a header. The content of an atomic key already begins with a byte for its
-kind, so it gets another kind::
+An ordinary value gets a header. The content of an atomic key (one that is written by Paxos) already
+begins with a byte for its kind, so it gets another kind. A *large entry* is a value that is stored
+in parts, and whose own key holds only a *head*::
 
                                        not evictable     evictable
     ordinary value                     value             HEADER | value

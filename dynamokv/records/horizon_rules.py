@@ -6,6 +6,9 @@ collected only below the *horizon* of their partition, a time of the hybrid cloc
 the partition knows all writes below the horizon, and no coordinator creates a write below it any
 more.
 
+A *record* holds the versions of one key, and their version vector, its *context*. Each version is
+named by a *dot*: the id of its coordinator, and its time.
+
 Rules:
     - The functions depend only on the record and the horizon, not on a clock. So all owners decide
       alike, and no owner brings back what another has collected.

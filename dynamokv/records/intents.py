@@ -7,6 +7,10 @@ which leaves either the new or the old content::
     intent = 5 u8 | 0xFF | CBOR array of the fields of ``WriteIntent``
 
 The second byte starts no CBOR item, so an intent is never decoded as a value.
+
+An *atomic* key is one that is written by Paxos. Its stored record holds a *register*, whose
+``content`` is the key's value or an intent. One of a transaction's keys is its *primary*: the
+transaction has committed once the intent of that key says so.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ In an ordered bucket, an *item* has a key of two parts: a partition key, and a s
 the items of one partition key. Both encodings above are valid keys, so records, repair, hints and
 transfers treat them like any other.
 
+A *bucket* is a namespace of keys. A *storage name* is a bucket and a key in one byte string, which
+``split_name`` takes apart.
+
 Rules:
     - An item is hashed without its sort key. So the items of one partition key share a partition,
       in which the store sorts them.

@@ -6,9 +6,11 @@
            atomic keys: 128 + bucket length
     row  = partition u16 | keyspace u8 | name               used by stores and replicas
 
-So each partition is one contiguous key range in the store. Partition numbers from 0x8000 up hold no
-data. The highest of these numbers are prefixes for the node's own rows, which are never sent under
-these keys::
+A *bucket* is a namespace of keys, and an *atomic* key is one that is written by Paxos.
+
+A row key begins with its partition, so each partition is one contiguous key range in the store.
+Partition numbers from 0x8000 up hold no data. The highest of these numbers are prefixes for the
+node's own rows, which are never sent under these keys. The constants below explain each kind::
 
     image    = 0xFFF9 | id of a snapshot, 8 bytes | row
     ballot   = 0xFFFA | partition u16

@@ -3,14 +3,15 @@
 A full member refuses writes that add data, and accepts deletes, so that the application can make
 room. But two features add a row even for a delete.
 
-A write with a ``request`` id leaves a receipt (``api/transactions/request_receipts.py``), which is
-new data. A delete needs its receipt, or a repetition could remove a value that was written in
-between. So a full member accepts that receipt, as it does the tombstone: the receipt is small, and
-is gone after ten minutes.
+A write with a ``request`` id leaves a *receipt*, a row by which a repetition of that write is
+recognised (``api/transactions/request_receipts.py``). That row is new data. A delete needs its
+receipt, or a repetition could remove a value that was written in between. So a full member accepts
+that receipt, as it does the tombstone: the receipt is small, and is gone after ten minutes.
 
-In a bucket with a feed, a delete leaves a record with the old value (``api/feeds/records.py``). If
-full members refused that record, a full ring could not be emptied. The record takes the room of the
-deleted value until the feed has delivered it.
+A *feed* is a queue of the changes of a bucket. In a bucket with a feed, a delete leaves a record
+with the old value (``api/feeds/records.py``). If full members refused that record, a full ring
+could not be emptied. The record takes the room of the deleted value until the feed has delivered
+it.
 """
 
 from __future__ import annotations

@@ -311,11 +311,11 @@ def _time_beside(record: bytes, held: bytes, own: Actor) -> int:
     _, _, version_count, actor_count = _HEAD.unpack_from(held)
     start = _HEAD.size + _ENTRY.size * actor_count
     ours = dict(_ENTRY.iter_unpack(held[_HEAD.size : start]))
-    news = {*_ENTRY.iter_unpack(record[_HEAD.size : start])} - ours.items()
-    if len(news) != 1 or not 1 < version_count <= SHORT_ENTRIES:
+    new_entries = {*_ENTRY.iter_unpack(record[_HEAD.size : start])} - ours.items()
+    if len(new_entries) != 1 or not 1 < version_count <= SHORT_ENTRIES:
         return 0
     time: int
-    [(actor, time)] = news
+    [(actor, time)] = new_entries
     head = with_later_dot(held, actor, ours.get(actor, 0), time)
     is_new = actor != own and time > known_until(ours, actor)
     return time if is_new and head and record.startswith(head) else 0

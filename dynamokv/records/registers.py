@@ -155,9 +155,9 @@ def latest(record: bytes) -> Register | None:
             return decode(value)
         except ValueError:
             return None
-    found: list[tuple[bytes, int, Register]] = []
+    candidates: list[tuple[bytes, int, Register]] = []  # ballot, time of the write, register
     for version in records.decode(record).versions if record else ():
         with suppress(ValueError):
             register = decode(version.value)
-            found.append((register.ballot, version.dot.time, register))
-    return max(found)[2] if found else None
+            candidates.append((register.ballot, version.dot.time, register))
+    return max(candidates)[2] if candidates else None

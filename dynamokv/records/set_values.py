@@ -3,6 +3,10 @@ write only removes items.
 
 Sets and ordinary values share their keys, and a write of one kind must not replace the other kind.
 ``api/sets/stored.py`` writes the sets, and ``docs/formats/value.md`` has the layout.
+
+A *record* is the encoded versions of one key. It begins with its *head*, the version vector and the
+list of versions, which the values follow. A read of the head returns at most ``ROW_HEAD_BYTES`` of
+a large record, so its values may be cut off.
 """
 
 from __future__ import annotations
@@ -36,7 +40,7 @@ def has_set(record: bytes, wall_ms: int) -> bool:
     """Whether a version of the record is a set that has not expired. An emptied set is stored as
     expired, and so does not count. For the head of a record, it is also True if a value that is cut
     off may be such a set."""
-    at, versions = records.version_heads(record)
+    at, versions = records.version_heads(record)  # ``at``: where the first value begins
     for *_, expires_ms, length in versions:
         is_alive = not 0 < expires_ms <= wall_ms
         start = record[at : at + len(SET_HEADER)]
