@@ -190,17 +190,19 @@ def fields_of(cls: type[Any]) -> list[WireField]:
     fields = []
     last_list = ""
     for name, hint in get_type_hints(cls, include_extras=True).items():
-        kind, own, notes = _split(hint)
+        kind, bounds, notes = _split(hint)
         if isinstance(kind, EnumType):
             fields.append(_enum_field(name, kind))
             continue
         if get_origin(kind) is not list:
-            fields.append(WireField(name, kind, own))
+            fields.append(WireField(name, kind, bounds))
             continue
-        kind, of_item, _ = _split(*get_args(kind))
+        kind, item_bounds, _ = _split(*get_args(kind))
         if "parallel" in notes:
-            fields.append(WireField(name, kind, of_item, own, last_list, "or empty" in notes))
+            fields.append(
+                WireField(name, kind, item_bounds, bounds, last_list, "or empty" in notes)
+            )
         else:
-            fields.append(WireField(name, kind, of_item, own))
+            fields.append(WireField(name, kind, item_bounds, bounds))
             last_list = name
     return fields

@@ -1,4 +1,13 @@
-"""Field types that messages of several subjects share (``declaration.py``)."""
+"""Field types that messages of several subjects share.
+
+A message is declared as an annotated named tuple, from which its decoder is generated
+(``declaration.py``). The decoder refuses a field that is outside the ``Bounds`` of its annotation:
+``least`` and ``most`` limit a number, or the length of anything else, and ``test`` is a further
+check. ``is_data`` says whether the field counts in the estimated size of its message.
+
+A *name* is a bucket and a key, as clients send them. A *row key* is a name with its partition in
+front, as the store has it.
+"""
 
 from __future__ import annotations
 

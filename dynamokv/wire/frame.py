@@ -9,7 +9,8 @@ sender is the node id of a member, or zeros for a client. Both are checked befor
 decoded, so that a frame of another ring costs nothing.
 
 Nearly all messages have a *fixed form*: CBOR whose numbers and lengths have their full width. A
-generated reader for each type decodes that quickly. The library cbor2 decodes all other forms.
+generated reader for each type decodes that quickly. The library cbor2 decodes all other forms, and
+``check_all`` then validates them. ``OLD_CHECKS`` lets it accept the previous release's forms too.
 """
 
 from __future__ import annotations
@@ -78,6 +79,7 @@ def encode_frame(
 
 def encode_single(frame_head: bytes, message: Message, writers: Writers = WRITERS) -> bytes:
     """``encode_frame`` for one message."""
+    # 0x81 is the CBOR head of a list of one item, and 0x82 below that of a list of two.
     return b"".join((frame_head, b"\x81", *writers[type(message)](message)))
 
 

@@ -264,6 +264,7 @@ def _make_reader(cls: type[Any]) -> _Function:
     # ``Struct``.
     enum_run = runs.pop() if last.enum and len(runs) > 1 and len(runs[-1]) == 2 else None
     for run in runs:
+        # Unpack the run: a constant into ``head<i>``, to be compared, a field into its variable.
         layout = _struct(run)
         targets = [
             f"head{at}" if isinstance(it, bytes) else f"{it.name}_"
@@ -277,6 +278,7 @@ def _make_reader(cls: type[Any]) -> _Function:
         ends_with_bytes = last_format == _LENGTH
         if ends_with_bytes:  # Their variable holds their length so far.
             add(f"{targets[-1]} = frame[end : (at := end + {targets[-1]})]")
+    # Source text: what the fields must fulfil, and the arguments from which the message is made.
     conditions = []
     values = ""
     for name, kind, limits, of_list, _, _, enum in source.fields:

@@ -55,6 +55,7 @@ _DATA: Final = _DataFields()
 
 
 def message_bytes(message: Message) -> int:
+    """The estimated size of a message, without encoding it."""
     size = MESSAGE_BYTES
     for at, item_bytes in _DATA[type(message)]:
         size += item_bytes * len(message[at]) if item_bytes else sum(map(len, message[at]))

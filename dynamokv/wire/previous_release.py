@@ -4,6 +4,10 @@
 *old forms* and the present messages, where frames are written and read. No other layer knows an old
 form, so the next release deletes this file and the lines that call it.
 
+A *feature level* is a release's protocol version. A *writer* encodes one type of message, and a
+*check* validates a decoded CBOR list, and makes a message of it. Each section below translates one
+difference in both directions, and the tables at the end say to which messages it applies.
+
 Rules:
     - A peer gets the old forms until it has named a higher feature level than that of 0.9.0 on its
       present connection. Earlier connections prove nothing, because the peer may have been
@@ -226,8 +230,7 @@ _PLAN_WITHOUT_OPTIONS, _PLAN_IN_REGION = 4, 11
 def _check_uses(item: list[Any]) -> Message:
     """Convert the old form of ``Reads``, which has only the time since each key's last read. The
     number of reads is unknown, so one read is assumed for each key."""
-    # A *check* validates a decoded list, and makes a message of it. The two empty lists stand for
-    # the missing fields ``counts`` and ``spans_ms``.
+    # The two empty lists stand for the missing fields ``counts`` and ``spans_ms``.
     reads: Reads = CHECKS[TAG_OF[Reads]]([*item, [], []])
     return reads._replace(counts=[1] * len(reads.ages_ms), spans_ms=[0] * len(reads.ages_ms))
 
