@@ -2,7 +2,8 @@
 
 ``Guard`` gives the listening socket its keys. ``KeyHandler`` decides whether a peer's public key
 may connect, and ``CheckedRouter`` checks the sender's key again for each frame. A *route* is
-libzmq's name for an incoming connection.
+libzmq's name for an incoming connection. The ``Keyring`` has this process's ``own`` key pair, and
+in ``roles`` the admitted public keys, each with its role, such as that of a client.
 
 Rules:
     - libzmq asks the handler of its context about each key that connects (ZAP, spec/27). Without a
@@ -72,8 +73,8 @@ class Guard:
     @property
     def refused(self) -> int:
         """Number of refused connections and frames."""
-        found = 0 if self._handler is None else self._handler.refused
-        return found + (0 if self._router is None else self._router.refused)
+        refused_keys = 0 if self._handler is None else self._handler.refused
+        return refused_keys + (0 if self._router is None else self._router.refused)
 
     def close(self) -> None:
         """Close the handler, after the listening socket."""

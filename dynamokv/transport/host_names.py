@@ -70,6 +70,7 @@ class HostNames:
         self.known: dict[str, tuple[str, ...]] = {}
         self._loop = loop
         self._look_up = look_up
+        # For each name that is queued or being looked up, its callbacks, as an ordered set.
         self._waiting: dict[str, dict[Callable[[], None], None]] = {}
         self._queue: deque[str] = deque()
         self._under_way = 0
@@ -113,6 +114,7 @@ class HostNames:
             self._loop.call_soon_threadsafe(self._settle, host, ips, why)
 
     def _settle(self, host: str, ips: tuple[str, ...], why: str) -> None:
+        """Take the result of a look-up, on the event loop. ``why`` explains an empty ``ips``."""
         self._under_way -= 1
         if ips:
             self.known.pop(host, None)

@@ -2,7 +2,9 @@
 
 The event loop keeps one connection to each member, the *link*. A *line* is a further DEALER socket
 with the same address, keys and heartbeats. The event loop opens and closes lines. A calling thread
-borrows one, sends its request on it, and waits there for the answer.
+borrows one, sends its request on it, and waits there for the answer. A *frame* is the bytes of one
+or more encoded messages. A line's *monitor* is the socket on which libzmq reports that the
+connection has broken.
 
 Rules:
     - A line is used by one thread at a time, which borrows it. Taking and returning are single

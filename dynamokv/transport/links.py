@@ -5,6 +5,10 @@
   process, until a connection works. Then it reports the peer as up.
 - A ``Connection`` is a link's current DEALER socket, for one IP address and one choice of keys.
 
+A *frame* is the bytes of one or more encoded messages. The *keys* are those of CurveZMQ's
+encryption, of which a process may have several to try. A socket's *monitor* is a second socket, on
+which libzmq reports the events of its connections.
+
 The base class ``Watched`` drains a socket on the event loop. It calls ``handle`` for each message,
 and ``drained`` after the last one.
 """

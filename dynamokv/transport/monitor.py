@@ -131,6 +131,8 @@ class ConnectionMonitor(Watched):
             if descriptor in self._waiting:
                 self._waiting.remove(descriptor)
                 self.failed += 1
+            # This connection may have been given another one's success. If some connection still
+            # lacks a success, that one gets it, and this one has failed.
             elif (self._doubtful.pop(descriptor, False) or reported) and self._assign_success():
                 self.failed += 1
 

@@ -4,6 +4,9 @@ Without a free descriptor, a member can neither accept a returning peer nor conn
 retries both, and its retries to accept a connection use a whole CPU core. With a reserve the ring
 stays connected, and only the application's next attempt to open a file fails.
 
+The reserve holds placeholder descriptors open, and *spends* them by closing them. The transport
+calls ``spend`` before it opens a socket, and ``tick`` from its periodic check.
+
 Rules:
     - Descriptors are released only when a peer shows that it is running: it connects, or it sends.
     - The reserve refills only after a pause. libzmq waits between its attempts to connect, so an

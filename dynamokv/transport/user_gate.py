@@ -101,9 +101,9 @@ class UserGate(Watched):
         with suppress(OSError):
             if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
                 with closing(_socket.socket(type=kind, fileno=os.dup(descriptor))) as copy:
-                    own = plain_address(*copy.getsockname()) if is_tcp(copy) else None
-                    if own is not None and own in self._addresses:
-                        if self._admits(user_of(plain_address(*copy.getpeername()), own)):
+                    local_address = plain_address(*copy.getsockname()) if is_tcp(copy) else None
+                    if local_address is not None and local_address in self._addresses:
+                        if self._admits(user_of(plain_address(*copy.getpeername()), local_address)):
                             return True
                         copy.shutdown(_socket.SHUT_RDWR)
         return False
