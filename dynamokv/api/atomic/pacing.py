@@ -16,6 +16,7 @@ from contextlib import closing
 from math import inf
 from typing import Any, Final
 
+from dynamokv.api.plumbing.atomic_batch import outcomes_of
 from dynamokv.api.plumbing.calls import Call, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.replies import error_of
@@ -80,8 +81,8 @@ def within_rate[T](call: Call[T], wait: Callable[[float, str], Iterable[float]])
             yield from wait(error.retry_after, str(error))
             names = [request.names[at] for at in refused]
             calls = [request.calls[at] for at in refused]
-            again = yield request._replace(names=names, calls=calls)
-            for at, outcome in zip(refused, again.outcomes, strict=True):
+            again = yield from outcomes_of(request._replace(names=names, calls=calls))
+            for at, outcome in zip(refused, again, strict=True):
                 outcomes[at] = outcome
         return reply
 

@@ -93,12 +93,12 @@ def ask_all(
     links = (reserved or scope.pending.link(names)).copy() if writes else {}
     try:
         request = _batch_of(calls, action, tokens, scope.budget_of(timeout))
-        outcomes = yield from _outcomes_of(request)
+        outcomes = yield from outcomes_of(request)
         # An answer may not have room for all values. The keys that it leaves out are read again.
         while left_out := [at for at, outcome in enumerate(outcomes) if not outcome]:
             until = now() + timeout if seconds is None else until
             budget_ms = max(1, round((until - now()) * 1000))
-            found = yield from _outcomes_of(_reads([names[at] for at in left_out], budget_ms))
+            found = yield from outcomes_of(_reads([names[at] for at in left_out], budget_ms))
             for at, outcome in zip(left_out, found, strict=True):
                 outcomes[at] = outcome
         # Decode the outcomes. Each call that has failed in the batch continues alone, in ``ask``.
@@ -154,7 +154,7 @@ def _must_queue(
     return any(it.is_indexed for it in filter(None, earlier))
 
 
-def _outcomes_of(batch: m.AtomicBatch) -> Call[list[Any]]:
+def outcomes_of(batch: m.AtomicBatch) -> Call[list[Any]]:
     """Send a batch. Returns the encoded outcome of each call, or its ``Failed``."""
     reply = yield batch
     # A member that is joining again fails the batch as a whole.

@@ -7,12 +7,14 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.atomic import batches as atomic_batches
+from dynamokv.api.atomic.pacing import within_rate
 from dynamokv.api.plumbing.atomic_batch import ask_all
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.drivers import Wait
 from dynamokv.api.transactions import queueing
 from dynamokv.runtime.calls.pending import REJOINING, Calls
 from dynamokv.testing import Ring
+from dynamokv.wire.messages import AtomicBatchDone, Failed, FailedCode
 from tests.api.simulated_stores import FACES, Face, face_of
 from tests.support.dead_callers import BEFORE, abandon_transfer
 from tests.support.handles import scope_of
@@ -330,6 +332,21 @@ def test_each_key_gets_the_error_of_a_member_that_is_joining_again(bucket):
     """The refusal of the whole batch raised ``AttributeError``."""
     call = atomic_batches.batch_put(scope_of(bucket), {"a": 1, "b": 2}, None, None)
     next(call)
+    with pytest.raises(StopIteration) as ended:
+        call.send(REJOINING)
+    errors = ended.value.value.errors
+    assert {key: type(it) for key, it in errors.items()} == dict.fromkeys(
+        "ab", dynamokv.Unavailable
+    )
+
+
+def test_a_batch_that_has_waited_for_a_rate_limit_may_meet_a_member_that_is_joining_again(bucket):
+    """The refusal of the repeated batch raised ``AttributeError``, which no caller retries."""
+    limited = Failed.because(0, FailedCode.RATE_LIMITED, "over the limit")
+    batch = atomic_batches.batch_put(scope_of(bucket), {"a": 1, "b": 2}, None, None)
+    call = within_rate(batch, wait=lambda seconds, reason: [])
+    first = next(call)
+    assert call.send(AtomicBatchDone(0, [limited, limited])).names == first.names
     with pytest.raises(StopIteration) as ended:
         call.send(REJOINING)
     errors = ended.value.value.errors
