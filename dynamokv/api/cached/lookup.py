@@ -69,6 +69,7 @@ other."""
 
 _MISSING: Final[Any] = object()
 _RESULTS: Final = (evictable.VALUE, VALUE)
+"""The first byte of a key's content is one of these if the rest is a whole encoded result."""
 
 _own_claims: ContextVar[tuple[bytes, ...]] = ContextVar("own_claims", default=())
 """The claims of the computations that the present code is a part of."""
@@ -265,7 +266,8 @@ class Lookup:
     def _store_large(self, claim: ResultClaim, data: bytes) -> Call[None]:
         large = LargeEntries(self._session, self._scope)
         ttl = self._scope.ttl_ms / 1000
-        # ``fulfil`` replaces the claim by the head, which names the parts.
+        # ``fulfil`` replaces the claim by the head, which names the parts. To an earlier release
+        # that knows no parts, the head is ``UNDECODABLE``, so it computes the result again.
         return large.write(self._key, data, ttl, claim.fulfil, heads.UNDECODABLE)
 
     @contextlib.contextmanager

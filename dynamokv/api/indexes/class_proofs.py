@@ -106,6 +106,7 @@ class ClassProof:
             return (yield from self._key.read(self._stored))
         while not self.has_passed(record):
             reader = self.reader_in(record) or self._new
+            # ``unread`` are the items that the class has tried to read, and could not.
             done, unread = yield from self._step(session, check, reader)
             yield from self._leave_notes(unread)
             record = yield from self._change(partial(self._advanced, done))
@@ -154,6 +155,7 @@ class ClassProof:
             if it.exists and it.version != kept.get(note)
         }
         unread = yield from self._check(session, check, [*items.values()])
+        # The note of an item that the class could not read stays. The others are deleted.
         kept |= {note: found[note].version for note, item in items.items() if item in unread}
         done = [note for note, item in items.items() if item not in unread]
         with suppress(errors.QuorumError):  # the next call deletes the notes that are left

@@ -124,11 +124,13 @@ class IndexBuild(IndexCheck):
         return self._persistence(start)
 
     def _is_building(self) -> Call[bool]:
-        """Read the catalog, and tag the checkpoint with its version. False once the index is ready.
-        Raises ``UsageError`` if it was dropped."""
+        """Read the catalog. False once the index is ready. Raises ``UsageError`` if it was
+        dropped."""
         name = catalogs.catalog_name(self._items)
         found = yield from self._persist(partial(ask, self._raw_scope, name, None, Action.READ))
         catalog = catalogs.catalog_in(self._items, found.content)
+        # A checkpoint counts only if it was saved in this ring, and under this version of the
+        # catalog's key.
         self._shared.tag = [self._session.running().state.ring.record.cluster_id, found.version]
         if (state := catalog.state_of(self._stored)) not in ("building", "ready"):
             raise changed_meanwhile(self._stored.name)
@@ -141,8 +143,9 @@ class IndexBuild(IndexCheck):
             if not ((yield from self._remove_stale()) and (yield from self._fill())):
                 return
             if self._tally.duplicates or self._tally.left_out:
-                # All other items have their entries now. So let the index accept new unique values
-                # again, which the application may need to mend the offending items.
+                # All other items have their entries now. A unique index that is rebuilt after a
+                # restore or a data loss has refused new values so far. Let it accept them again,
+                # which the application may need to mend the offending items.
                 if stored.awaits_rebuild:
                     yield from self._change(lambda it: it.with_unfinished(stored))
                 raise self._violation() if self._tally.duplicates else self._incomplete()
@@ -277,7 +280,7 @@ class IndexBuild(IndexCheck):
                 id=0,
                 version=0,
                 budget_ms=items.budget_ms,
-                own=False,
+                own=False,  # ask a quorum of the owners, not just the receiver's copies
                 start=start,
                 until=partition_of(last) + 1,
                 prefix=items.prefix,

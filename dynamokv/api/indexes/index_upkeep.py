@@ -261,6 +261,7 @@ class IndexUpkeep:
         """After one of the ``REFUSALS``, read the catalog again, and make the trials that are
         missing or may be outdated. Returns whether anything has changed, so that repeating the
         write may succeed."""
+        # A write that has raised ``Untried`` has left in ``wanted`` the call that it waits for.
         wanted, self.trials.wanted = self.trials.wanted, None
         if self.is_plain and not wanted:
             return False
@@ -311,6 +312,8 @@ class IndexUpkeep:
 
 
 def _check_rebuilding(entries: IndexEntries, item: bytes, before: bytes, after: bytes) -> None:
+    """Refuse a write that gives an item a new value in a unique index that awaits its rebuild. The
+    index may lack entries, so it cannot tell whether that value is taken."""
     if entries.present_entries(item, after) - entries.present_entries(item, before):
         raise errors.UnfinishedIndex(
             f"the unique index {entries.index.name!r} of the bucket {entries.items.bucket!r} takes "

@@ -69,6 +69,7 @@ class ExpiringPages(Paged, ABC):
         wall_ms = self._scope.clock.wall_ms()
 
         def noting(scope: Scope, record: bytes, default: Any, seal: bytes, key: Key) -> Any:
+            # ``lasting_value`` is None unless the record has one version, which never expires.
             if record and records.lasting_value(record) is None:
                 expiries[key] = next_expiry_ms(record, wall_ms)
             return value_of(scope, record, default, seal, key)

@@ -73,7 +73,7 @@ def field_readings(schema: Any, steps: list[str]) -> list[FieldReading]:
 class _Walk:
     """Follows one path, given as field names, through a core schema.
 
-    An alias may contain itself, as ``type Tags = str | list[Tags]`` does. Entering it again would
+    A type may contain itself, as ``type Tags = str | list[Tags]`` does. Entering it again would
     show nothing new. So the methods get the ids of the schemas ``around`` the present one, since
     the last step of the path, and skip these.
     """
@@ -82,6 +82,8 @@ class _Walk:
         from dynamokv.api.typed.declared import DeclaredType, part_of  # it imports pydantic
 
         self._steps = steps
+        # ``_part_of`` gives the schema of a named field, or of a dict's values; None if there is
+        # none. ``_inner`` gives the schemas that a schema wraps, or the alternatives of a union.
         self._part_of = part_of
         self._inner = DeclaredType([], {}).inner
 

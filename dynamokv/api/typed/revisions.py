@@ -58,12 +58,16 @@ def unknown_in(
     from dynamokv.api.siblings.merging import ValueMerger
     from dynamokv.api.typed.unknown_fields import KeptFields  # it imports pydantic
 
+    # If the resolver combines siblings, their unknown fields are combined too. Of several numbers,
+    # ``merge`` takes the greatest, and ``union`` the newest.
     merger = ValueMerger(greatest=resolver is merge) if resolver in (union, merge) else None
-    unknown = KeptFields(serializer.value_type, serializer.inner is not CBOR, merger)
+    prefer_json = serializer.inner is not CBOR
+    unknown = KeptFields(serializer.value_type, prefer_json, merger)
     for at, data in enumerate(stored[:1] if resolver is latest else stored):
         with ignoring(errors.SerializationError):  # a value that does not fit can be overwritten
             value = serializer.loads(data) if values is None else values[at]
             unknown.note(value, serializer.plain_in(data))
+    # ``siblings`` lists only the values in which ``note`` has found unknown fields.
     return unknown if unknown.siblings else None
 
 

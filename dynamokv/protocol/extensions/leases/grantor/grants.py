@@ -23,7 +23,8 @@ Rules:
       the holder has to find them when it compares its store with this member's.
     - A holder is *paused*, or refused for a while, if answers often wait long for it, or if an
       answer waits until its lease runs out. Delays do not count if they are due to the holder's
-      distance, or to its wait for its own borrowers.
+      distance, or to its wait for its own *borrowers*: the processes that cache what they have read
+      from it.
     - A holder may not show a new atomic value before a *notice* has told it that the write was
       answered. Notices travel with another message, at the latest with the next grant.
 """
