@@ -113,6 +113,7 @@ class RealMember(MemberRole):
             timeout = timeout_in_url or timeout
         self._scope = scope_of(self.config)
         self._set_up(calls.milliseconds("timeout", timeout) / 1000)
+        # The cache of index definitions is valid for one topology, which it gets from the session.
         self._scope.catalogs.follow(self._session)
 
     @abstractmethod

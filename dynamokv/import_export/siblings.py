@@ -53,7 +53,9 @@ def rows_of(scope: Scope, entries: Entries, defaults: dict[str, Any]) -> Iterato
             # The error begins with the first entry that is not imported.
             start = f"{group.where} to " if group and group.where != where else ""
             raise InvalidEntry(f"{start}{where}: {reason_of(error)}") from error
-        yield ImportedRow(name, record, is_atomic_name(name) or states_kind(entry))
+        # Whether the entry or an option says which kind of key this is, such as atomic or a set.
+        is_kind_stated = is_atomic_name(name) or states_kind(entry)
+        yield ImportedRow(name, record, is_kind_stated)
     if group:
         raise InvalidEntry(f"{group.where}: {group.missing()}")
 

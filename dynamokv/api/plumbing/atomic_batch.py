@@ -141,6 +141,7 @@ def has_indexes(scope: Scope, names: Sequence[bytes]) -> bool:
     """Whether the bucket object declares indexes, or the handle knows of stored ones."""
     if scope.indexes or not scope.catalogs:
         return bool(scope.indexes)
+    # ``catalogs`` has the known index definitions by bucket prefix: a name with an empty key.
     return any(atomic_name(split_name(it)[0], b"") in scope.catalogs for it in names)
 
 
@@ -151,6 +152,7 @@ def _must_queue(
     batch would overtake."""
     latest = scope.pending.latest
     earlier = [it.ahead for it in reserved.values()] if reserved else map(latest.get, names)
+    # ``is_indexed`` marks every write that waits in the queue or is about to, even without indexes.
     return any(it.is_indexed for it in filter(None, earlier))
 
 

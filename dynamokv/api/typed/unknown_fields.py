@@ -46,6 +46,7 @@ type Pairs = dict[StoredObject, StoredObject]
 """Maps each object of the new value to the object that was read and is paired with it."""
 
 _fingerprint = ValueMerger(greatest=False).fingerprint
+"""Returns a hashable form of a value, which is equal for values that count as the same."""
 
 
 class KeptFields:
@@ -79,6 +80,7 @@ class KeptFields:
         """If ``value`` is one of the siblings, move it to the front, so that its unknown fields
         take precedence. A resolver may have chosen an older sibling instead of the newest.
         """
+        # The root of each tree is only a placeholder. The value itself is the root's child.
         self.siblings.sort(key=lambda root: all(it.value is not value for it in root.children()))
 
     def completed(self, value: object, plain: Any) -> Any:
@@ -91,6 +93,7 @@ class KeptFields:
         found = defaultdict[Any, dict[StoredObject, list[Any]]](dict)
         for sibling in self.siblings:
             for new, old in _Pairing(self._kind, sibling, root).pairs(root, sibling):
+                # ``kept_by`` returns the unknown fields of ``old`` that ``new`` has to carry on.
                 for name, part in old.kept_by(new).items():
                     found[name].setdefault(new, []).append(part)
 

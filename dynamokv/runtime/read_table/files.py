@@ -68,6 +68,7 @@ class MemberCopyTable:
             # ``owner_of`` is None if that file cannot be seen.
             may_be_read = follows_kill or owner_of(path) is not None
             if may_be_read and not _write(path, run, creates=False):
+                # Wait out the longest lease. Leases are stretched if owners are many or far apart.
                 lease_seconds = max(config.read_lease, limits.READ_LEASE_SECONDS)
                 await asyncio.sleep(lease_seconds * limits.READ_LEASE_STRETCH_MAX)
         is_stamped = path is not None and bool(config.shared) and _write(path, run, creates=True)

@@ -23,7 +23,7 @@ def is_reloader() -> bool:
     return command() == "runserver" and not serves
 
 
-@cache  # every call of a cache asks
+@cache  # Django's cache backend may call ``command`` for each of its operations
 def _runs_commands(program: str) -> bool:
     path = PurePath(program)
     return path.name in COMMAND_LINES or path.parts[-2:] == ("django", "__main__.py")
