@@ -199,7 +199,7 @@ def _batches(
             if until_empty and not batch and _is_empty(bucket, follower.feed_id):
                 return
         except (QuorumError, Overloaded) as error:
-            if isinstance(error, HandleError):
+            if isinstance(error, HandleError):  # no outage: the client was closed during a write
                 raise
             if not has_failed:
                 say(f"the feed cannot be read, still trying: {error}")

@@ -112,7 +112,8 @@ class BucketCounts:
             return None
         total = tallies.get(keys, 0)
         if items in tallies:
-            total = total + tallies[items] & _MASK
+            both = total + tallies[items]
+            total = both & _MASK
         return None if total & _ANY_UNCERTAIN else total >> _LIVE_SHIFT
 
     def __eq__(self, other: object) -> bool:
@@ -151,6 +152,8 @@ def groups_with(prefix: bytes) -> tuple[bytes, ...]:
     """The groups that can have names with this prefix; none if the prefix does not include a
     bucket's whole name."""
     row = row_key(0, prefix)
+    # The added byte makes the result longer than a prefix that is empty or ends within the bucket's
+    # name, so that such a prefix fails the test below.
     bucket = bucket_prefix(row + b"\0")[ROW_PREFIX_BYTES:]
     if not prefix.startswith(bucket):
         return ()

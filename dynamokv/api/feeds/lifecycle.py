@@ -265,7 +265,7 @@ class _FeedChange:
             return False
         if (stored := catalog.feed(self._name)) is not None:
             catalog = yield from self._finish_drop(catalog, stored)
-        elif catalog.version:
+        elif catalog.version:  # 0 would mean that the bucket has no catalog
             yield from self._delete_keys(catalog)
         yield from self._persist(partial(lift_if_unused, self._scope, catalog))
         return stored is not None
@@ -290,7 +290,7 @@ class _FeedChange:
         rows, stem = place_of_feeds(self._scope, self._name)
         present = catalog.feed(self._name)
         spared = present.id if present and present.state != "dropping" else None
-        raw = rows.of_all_buckets()
+        by_full_name = rows.of_all_buckets()  # takes keys that include their bucket's prefix
 
         def is_ended(key: bytes) -> bool:
             partition_key, _ = split_item(key)
@@ -301,7 +301,8 @@ class _FeedChange:
         while not pages.over:
             keys = yield from self._persist(partial(pages.names, self._session))
             if ended := [*filter(is_ended, keys)]:
-                yield from self._persist(partial(delete_keys, raw, ended))
+                yield from self._persist(partial(delete_keys, by_full_name, ended))
+                # A pause of no length, which raises if the timeout has passed.
                 yield from self._persist.wait(0.0, "some of its backlog is deleted")
 
     def _change(self, step: Callable[[BucketCatalog], BucketCatalog]) -> Call[BucketCatalog]:

@@ -88,7 +88,8 @@ class HorizonTable:
         wanted: by partition, the time that the horizon has to pass before a long vector clock can
             be pruned.
         heard: members whose watermarks this node has received in this run. ``HorizonGossip`` enters
-            them. In a move to this node, only the copies of these members count.
+            them. When a partition moves to this node, only the data copied from these members
+            counts, so that this node has adopted their watermarks before it becomes an owner.
         fences_set: number of fences set so far, which is the ``number`` of the latest.
         raised: number of horizons adopted so far. A get reads its local copy again if this has
             changed meanwhile, because versions that have reached this member since the first read

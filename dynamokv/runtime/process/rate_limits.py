@@ -260,7 +260,9 @@ def _limited_part(message: Any) -> Any:
     if type(message) is not m.AtomicBatch:
         return message
     # The first byte of an encoded call is its action, so ``max`` finds the call with the highest
-    # action. This quick test saves decoding most batches.
+    # action. The second byte has the flags, of which the mark of a retry is the highest. So among
+    # the calls with that action, ``max`` finds a retry. This quick test saves decoding most
+    # batches.
     highest = max(message.calls)
     may_have_exempt = (
         highest[0] >= COMMIT or is_retry(highest) or any(map(is_lease_name, message.names))

@@ -13,7 +13,8 @@ read leases, so the *gate* says until when the table may be read. Its layout is:
             | number of slots in uses | checksum
     run   = a random stamp of this start of the member
     clock = the member's monotonic time, for a worker to compare with its own
-    uses  = by hash of the name: when and how often it was read; only for eviction and for loans
+    uses  = by hash of the name: when and how often it was read; only for eviction, and for the
+            lending of copies to other processes
     index = buckets of ``WAYS`` slots
     slot  = tag | checksum | start and end of the entry | serial number
     entry = name | copy
@@ -278,7 +279,7 @@ class ReadTable(TableReader):
         hits = self.hits
         self.open_until(-inf, 0)
         self.let_go()
-        self._counter[0] = hits
+        self._counter[0] = hits  # in the new, empty memory, so that ``hits`` keeps its value
 
     def show_clock(self) -> None:
         """Write down the monotonic clock, for a worker to compare with its own."""

@@ -159,7 +159,8 @@ class SharedDirectory:
     Attributes:
         config: the settings of the member, with the directory of its data.
         socket: the path of its local socket.
-        direct_socket: the path of the socket for direct calls, in the same folder.
+        direct_socket: the path of a second socket in the same folder. There a worker's thread calls
+            the member directly, without the worker's event loop.
         in_memory: the data is lost with the host.
         attaches: this process never runs the member.
         state: whether this process still counts as a user of the member.
@@ -503,6 +504,7 @@ class SharedDirectory:
 
 def _in_memory(config: NodeConfig, folder: Path) -> NodeConfig:
     """The settings of a member whose files are in this folder, which has no disk."""
+    # The folder is like /dev/shm/dynamokv-<user>/<digest>, and its last two parts may not exist.
     space_bytes = shutil.disk_usage(folder.parent.parent).total
     hint_bytes = min(config.hint_bytes, int(space_bytes * HINT_SHARE) or config.hint_bytes)
     return replace(

@@ -22,7 +22,8 @@ from dynamokv.wire.messages import Management
 log = get_logger("dynamokv.ring")
 
 type IsGuess = Callable[[], bool]
-"""Says whether the end of the application is only a guess."""
+"""Says whether the end of the application is only a guess: perhaps just one worker process ends,
+and the server goes on with another."""
 
 
 def is_needed(runtime: Runtime, *, permanently: bool) -> bool:

@@ -77,13 +77,13 @@ def create_engine(config: NodeConfig, directory: Path) -> StorageEngine:
 
 
 def _memory_engine(config: NodeConfig) -> MemoryEngine:
-    if (bound := store_bound(config)) is None:
+    if (bytes_max := store_bound(config)) is None:
         return MemoryEngine()
     # ``container_bound`` is how errors describe a bound that comes from a container's limit. A full
     # store still accepts a row if ``grows_only_briefly`` is true for it. An example is a
     # transaction's intent, whose space is freed again when the transaction releases the key.
     return BoundedMemoryEngine(
-        bound,
+        bytes_max,
         _is_bookkeeping,
         container_bound(config, "memory"),
         grows_only_briefly,
@@ -92,19 +92,19 @@ def _memory_engine(config: NodeConfig) -> MemoryEngine:
 
 
 def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSMEngine:
-    bound = store_bound(config)
+    bytes_max = store_bound(config)
     budget = memory_budget(config)
     options = LSMOptions(memtable_bytes=budget.memtable_bytes, cache_bytes=budget.cache_bytes)
     # A member has to write its identity before it serves, so a full disk has a reserve for that.
     room = Room(is_evictable=is_evictable, start_key=row_keys.IDENTITY_ROW)
-    if in_memory or bound is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:
+    if in_memory or bytes_max is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
 
         return SmallSpaceEngine(
             directory,
             options,
             _is_bookkeeping,
-            bound,
+            bytes_max,
             in_memory=in_memory,
             bound=container_bound(config, "memory" if in_memory else "data directory"),
             room=room,

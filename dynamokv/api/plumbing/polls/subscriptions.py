@@ -78,7 +78,7 @@ class Subscriber(Protocol):
         """``subscription.silence`` has grown."""
 
     def on_error(self, subscription: PollSubscription, error: DynamoKVError) -> None:
-        """The subscription has ended: it was refused, or the handle was closed."""
+        """The subscription has ended: it was refused, or the member or client was closed."""
 
 
 class PollSubscription:
@@ -156,7 +156,7 @@ class Subscriptions:
         self._backoff = Backoff(*BACKOFF_SECONDS)
         self._next_poll: Timer | None = None
         self._next_check: Timer | None = None
-        # ``on_close`` is an ordered set of the callbacks that run when the handle closes.
+        # ``on_close`` is an ordered set of the callbacks that run when the scheduler closes.
         scheduler.on_close[lambda: self._end_all(ClosedError(CLOSED))] = None
 
     def add(
@@ -166,7 +166,7 @@ class Subscriptions:
         twice ``hold`` seconds old.
 
         Raises:
-            ClosedError: the handle was closed.
+            ClosedError: the member or client was closed.
             Overloaded: this process has too many subscriptions.
         """
         if self._scheduler.closed:
@@ -317,8 +317,8 @@ class Subscriptions:
 
 
 class _Answer:
-    """Stands in for the future to which the runtime gives a poll's answer, and calls ``handle``
-    with it. It is never ``done``, because the runtime skips a future that is."""
+    """Stands in for the future to which the runtime gives a poll's answer, and passes that answer
+    to a callback. It is never ``done``, because the runtime skips a future that is."""
 
     def __init__(self, handle: Callable[[Any], None]) -> None:
         self._handle = handle

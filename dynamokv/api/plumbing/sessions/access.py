@@ -103,8 +103,9 @@ class Access(abc.ABC):
     def group(
         self, names: list[bytes], sizes: list[int], put_level: int | None = None
     ) -> list[list[int]]:
-        """The positions of the names, grouped by the members that can serve them together. Any
-        thread may call."""
+        """The positions of the names, grouped by the members that can serve them together. Each
+        group fits into one message, to which each name adds its bytes in ``sizes``. ``put_level``
+        is the consistency level, if the names are written. Any thread may call."""
         return group(self.running().state, names, sizes, put_level)
 
     def requests(self, messages: list[Any]) -> Coroutine[Any, Any, list[Any]]:

@@ -202,7 +202,8 @@ class Ballots:
     def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
         """The write of these votes. Only once they are durable is ``then`` sent, if it is a
         message, or passed back to this node, if it is an event."""
-        # ``TopologyStored(0)`` is the completion that reports a write which the disk has refused.
+        # If the disk refuses the votes, ``Lifecycle`` gets the same event as for a topology that
+        # could not be stored: ``TopologyStored`` with the epoch 0.
         refused = TopologyStored(0) if self.state.ring.topology is not None else None
         return Write(self.state.reader.stage([_row(votes)]), then, refused, synced=True)
 
