@@ -108,8 +108,8 @@ def intent_in(content: bytes) -> WriteIntent | None:
 
 
 def is_held_record(record: bytes) -> bool:
-    """Whether this record of an atomic key, or its head, has an intent. The record of a key that
-    was never written is empty."""
+    """Whether this record of an atomic key has an intent. The record may come without its values,
+    because its expiry tells. The record of a key that was never written is empty."""
     return bool(record) and last_expiry_ms(record) == HELD_MS
 
 

@@ -67,6 +67,7 @@ class ClassReading:
         self._paths = [".".join(it) for it in index._paths]
         self._fields = {".".join(it): field_readings(schema, it) for it in index._paths}
         self.types: ByPath = {path: _types_read_by(it) for path, it in self._fields.items()}
+        # A member without ``types`` never stores the field, so its conversions do not matter.
         self.conversions = sorted(
             f"{path} {it}"
             for path, members in self._fields.items()
@@ -187,16 +188,20 @@ def may_lack(recorded: Members, steps: list[str], plain: object) -> bool:
     True if the value has the field. If it lacks the field, True only if the recorded class would
     read no key from the value either. So False if that class requires the field, or has a default
     for it.
+
+    Say that the path is ``email``, and the recorded class has ``name`` and ``email``. Then
+    ``{"name": "Ann"}`` may be stored only if ``email`` is optional, so that it is read as None.
     """
-    names = set[str]()
+    stored_fields = set[str]()  # the value's fields at each level so far, as dotted paths
     for depth, step in enumerate(steps):
         if type(plain) is not dict:
             return True
-        names |= {".".join([*steps[:depth], str(it)]) for it in plain}
+        stored_fields |= {".".join([*steps[:depth], str(it)]) for it in plain}
         if step not in plain:
-            way = ".".join(steps[: depth + 1])
+            way = ".".join(steps[: depth + 1])  # the path up to the missing field
+            # Some member has to know all the stored fields, and do without the missing one.
             return any(
-                names <= {*declared} and (way in optional or way not in declared)
+                stored_fields <= {*declared} and (way in optional or way not in declared)
                 for declared, optional in recorded[".".join(steps)]
             )
         plain = plain[step]

@@ -160,6 +160,8 @@ class IndexEntries:
         """Whether an entry is about to expire. An entry outlives its item by ``MARGIN_MS``. So it
         is no fault if such an entry points at an item that is gone, or was stored again with other
         keys."""
+        # The item expires one margin before the entry. The second margin allows for a clock that
+        # is ahead of this one.
         return 0 < entry.expires_ms <= self.scope.clock.wall_ms() + 2 * MARGIN_MS
 
     def points_at(self, entry_content: bytes, item: bytes) -> bool:

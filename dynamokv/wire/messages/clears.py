@@ -44,7 +44,10 @@ class ClearRequest(NamedTuple):
     made only while the ring still has the version ``after``, so a late or repeated request clears
     nothing again. With ``after`` 0, the request only asks for the version. Answered by
     ``ClearReply``. A failure with ``UNSUPPORTED`` says that the keys have to be deleted one by
-    one."""
+    one.
+
+    The field ``version`` is the usual one of every request. Only ``after`` decides on the mark.
+    """
 
     id: int
     version: int

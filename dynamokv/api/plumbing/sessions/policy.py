@@ -178,7 +178,8 @@ class SharingPolicy:
 
     def release(self) -> bool:
         """Refuse further calls, and close the connection. Returns True if the connection stays open
-        instead, because other handles share it."""
+        instead, because other handles share it. Also returns True, and closes nothing, if this
+        process has already forgotten or replaced the connection, as after a fork."""
         with _lock:
             connection = self.current
             self.current = None
