@@ -72,6 +72,7 @@ class RealClient(ABC):
             self._set_up(calls.milliseconds("connect_timeout", connect_timeout) / 1000)
         else:
             raise ConfigError(BOTH_TIMEOUTS)
+        # The cached definitions of indexes and feeds are valid for one topology of this ring.
         self._scope.catalogs.follow(self._session)
 
     @abstractmethod

@@ -147,6 +147,7 @@ class BackupReader:
             if name.startswith((CATALOGS, PARTS)) or not (is_all or name in selection):
                 continue
             row = name, (record := self._record(entry))
+            # Every head ends with these bytes, so most records need no decoding.
             if record.endswith(HEAD_TRAILER) and (head := head_of(row)):
                 large[head.token.hex().encode()] = row
             else:
@@ -167,6 +168,7 @@ class BackupReader:
         for token, row in large.items():
             head = head_of(row)
             assert head is not None
+            # The pieces without the label. ``PART`` is the prefix of the names of parts alone.
             parts = [it for it in pieces[token] if it.key.startswith(PART, ROW_PREFIX_BYTES)]
             if len(parts) == head.parts or (head.is_lasting and not head.is_evictable):
                 for entry in pieces[token]:

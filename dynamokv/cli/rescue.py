@@ -108,6 +108,7 @@ def run(arguments: argparse.Namespace) -> int:
 def _are_majority(stores: list[StorageEngine], record: RingRecord) -> bool:
     """Whether these stores include a majority of the owners of each partition. If they do, each
     committed write is in at least one of them."""
+    # ``remembered`` reads what a store says of its own member: its identity and its last topology.
     named = {remembered(it, SystemRng()).identity.node_id for it in stores}
     return all(2 * len(named.intersection(owners)) > len(owners) for owners in record.owners)
 
@@ -149,6 +150,7 @@ def _found_ring_with(
     dynamokv.join(config=config).close()
     with closing(LSMEngine(directory)) as copy:
         # The seed of the hashes decides in which partition a key is looked for.
+        # ``level`` is the lowest feature level that the ring asks of its members.
         record = replace(_record_in(copy, directory), seed=old.seed, level=old.level)
         # A read of an atomic key needs a later Paxos ballot than the key's last write had. So the
         # temporary ring begins at a later epoch than the old one.

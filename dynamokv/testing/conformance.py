@@ -51,7 +51,8 @@ class EngineConformance:
     They cover reads, scans, threads, locking, reopening, a crash during a write, a full disk, and a
     real member. The tests of ``drop``, ``checkpoint`` and ``head`` are skipped if the engine lacks
     these methods. If it lacks ``walk``, the tests of ``walk`` use ``scan`` instead, as a member
-    does.
+    does. Unlike a scan, a *walk* may go in reverse, need not be a snapshot, and may yield deleted
+    keys with the value None.
 
     A crash is simulated by copying the open store's directory, so no test can tell whether ``sync``
     really reaches the disk. A full disk is simulated by limiting the size of this process's files
@@ -99,8 +100,8 @@ class EngineConformance:
 
     def test_a_new_store_is_empty_and_forgot_nothing(self, tmp_path: Path) -> None:
         store = self.open(tmp_path / "not" / "there")
-        assert store.forgot is False
-        assert store.congested in (False, True)
+        assert store.forgot is False  # it has found no sign of lost writes
+        assert store.congested in (False, True)  # whether a write may block now
         assert store.get(b"key") is None
         assert all_rows(store) == {}
         self._check_count(store, 0)
@@ -268,6 +269,7 @@ class EngineConformance:
         store = self.open(tmp_path)
         rng = random.Random(5)
         size = limits.ROW_HEAD_BYTES
+        # An inherited ``head`` does not count if a subclass has overridden ``get``.
         if not has_own(store, "head", "get"):
             _skip("the engine lacks the optional method head")
         values = [None, *map(rng.randbytes, (0, size - 1, size, size + 1, 5000, 70_000))]

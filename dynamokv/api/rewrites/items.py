@@ -55,6 +55,7 @@ class AtomicRewrite:
     def run(self) -> Call[bool]:
         """Whether the key was written. It may be run again after an error."""
         attempts = Attempts(self._session.connection, self._scope, self._key, None)
+        # The write of an existing key keeps its expiry: the time to live is only for a new key.
         return attempts.run(self._change, ttl_ms=0)
 
     def _change(self, content: bytes) -> tuple[bytes | None, bool]:
@@ -91,7 +92,7 @@ class OrdinaryRewrite:
                 with suppress(errors.TooManySiblings):  # concurrent writes, which are read next
                     yield from write
                     self._has_written = True
-            except errors.InvalidContext:
+            except errors.InvalidContext:  # an older member does not know ``for_rewrite``'s mark
                 raise errors.UpgradeRequired(
                     "rewrite() of an ordinary bucket needs this release on every member: upgrade "
                     "the others, and call it again"
@@ -104,7 +105,8 @@ class OrdinaryRewrite:
 
     def _write_for(self, versions: list[Version], token: bytes) -> Call[object] | None:
         """The write that leaves only the newest of these versions, in its new form. None if the key
-        needs no write."""
+        needs no write, or is a set of ``kv.sets``. ``versions`` has the newest first, and ``token``
+        is the context for the write."""
         scope = self._scope
         wall_ms = scope.clock.wall_ms()
         alive = [it for it in versions if it.alive(wall_ms)]

@@ -127,6 +127,8 @@ class DeclaredType:
             inner = [*schema["choices"].values()]
         elif kind == "union":
             inner = [it[0] if isinstance(it, tuple) else it for it in schema["choices"]]
+        # An "arguments" schema wraps nothing: its ``arguments_schema`` is a list of fields, such as
+        # those of a named tuple, which ``part_of`` reads.
         return [] if kind == "arguments" else inner
 
 

@@ -16,7 +16,7 @@ Rules:
     - A cancelled write that was sent may still be applied, so the next one waits for its answer.
     - A thread that sends its write itself, without the event loop, *claims* its keys for that time.
     - A *batch* is one call that writes many keys. It has one place in the order, however many
-      requests it needs (``reservation.py``).
+      requests it needs (``reservation.py``). The ``names`` of its requests are ``ReservedNames``.
     - Counters take no part, because their increments have no order.
 """
 
@@ -232,6 +232,7 @@ class PutOrder:
                 insort(self._lines[name], put, key=_PLACE)
             if name in self._in_flight:
                 self._hurry(self._in_flight[name])
+        # ``name`` is the last of its keys. ``advance`` checks all of them.
         if name not in self._in_flight and self._lines[name][0] is put:
             # A thread may have ended its claim just before this write entered the key's line. Then
             # nothing else would send the write.
@@ -400,7 +401,8 @@ class PutOrder:
                 self._waiting.begin(put)
                 line.appendleft(put)
         elif sent.shared and type(reply) is m.PutDone:
-            for put, own_reply in zip(puts, sent.shared.split(reply)[0], strict=True):
+            own_replies = sent.shared.split(reply)[0]
+            for put, own_reply in zip(puts, own_replies, strict=True):
                 self._answer(put, own_reply)
         else:
             for put in puts:

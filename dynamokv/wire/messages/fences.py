@@ -22,7 +22,8 @@ _Bucket = Annotated[bytes, Bounds(most=limits.BUCKET_NAME_BYTES_MAX, is_data=Fal
 class FenceRequest(NamedTuple):
     """Raise the fence of an atomic bucket to ``catalog_version``. If ``lifts`` is set, remove the
     fence instead, unless it is above that version. The sender repeats the request until a
-    ``FenceReply`` says that it is done."""
+    ``FenceReply`` says that it is done. ``version`` is the version of the ring that the sender
+    knows."""
 
     id: int
     version: int

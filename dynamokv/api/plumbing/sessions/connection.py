@@ -111,6 +111,7 @@ class RingConnection(Access):
     Attributes:
         thread: runs the event loop for the blocking API; None for the asyncio API.
         lifecycle: holds its state, and opens it in the background.
+        turnstile: keeps the tasks that wait for the opening in the order of their arrival.
         users: how many lazily opened handles share it.
         loop: the event loop that it is opened on; None while that is not known.
         opens_at_first_call: whether a call opens it, as for an asyncio client.
@@ -308,6 +309,8 @@ class RingConnection(Access):
         connection is closed meanwhile."""
         if self.lifecycle.life is Life.CLOSED or self._runtime is not None:
             return self.running()
+        # A forked child needs its own lock. ``is_inherited`` is ``is_parent``, plus a check of the
+        # process id.
         if self._opening is None or self._origin.is_inherited:
             self._opening, self._origin = asyncio.Lock(), forks.origin()
         async with self._opening:
@@ -621,7 +624,7 @@ class RingConnection(Access):
         try:
             return self.thread.call(function, *arguments, seconds=VIEW_SECONDS)
         except TimeoutError as error:
-            raise_interrupt(error)
+            raise_interrupt(error)  # raises only if the error came from a signal handler
             raise ReadFailed(1, 0, (), STUCK) from None
 
     def run[T](self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:

@@ -109,8 +109,9 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
     copy of a write. So they stay beside the owners, even if that makes more than ``n``. All these
     owners compare their copies, and later moves bring their number to ``n``.
 
-    After such a loss, indexes may lack entries, and feeds may lack changes. ``next_era`` raises
-    each bucket's fencing token, which marks the bucket's indexes and feeds as outdated.
+    After such a loss, indexes may lack entries, and feeds may lack changes. A bucket's *fence* is
+    the lowest version of its list of indexes and feeds that a writer must know. ``next_era`` raises
+    it above every existing version, which marks the bucket's indexes and feeds as outdated.
     """
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners = list(record.owners)
