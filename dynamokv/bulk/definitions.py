@@ -70,6 +70,7 @@ def without_feeds(name: bytes, record: bytes) -> bytes:
         catalog = definitions_in(name, record)[1]
     except UsageError:
         return record  # the error is reported when the row is restored
+    # Dropped feeds are remembered among the indexes, under names that begin with ``FEED_MARK``.
     indexes = tuple(it for it in catalog.indexes if not it.name.startswith(FEED_MARK))
     value = atomic_calls.encode(_SCOPE, BucketCatalog(catalog.version, indexes).as_value())
     return single_version(time=1, value=value, expires_ms=0)
@@ -79,7 +80,8 @@ def exported(index: StoredIndex) -> dict[str, Any]:
     """The definition of an index, in the form that it has in an export file."""
     fields = index._asdict() | {"sort_by": [*index.sort_by]}
     options = {name: fields[name] for name in _OPTIONS if fields[name]}
-    return {"name": index.name} | ({} if index.definition else {"function": True}) | options
+    is_by_function = not index.definition  # only an index by fields has one
+    return {"name": index.name} | ({"function": True} if is_by_function else {}) | options
 
 
 def imported(value: Any) -> bytes:

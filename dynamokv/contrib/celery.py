@@ -290,8 +290,9 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
             error = EncodeError(f"the {state} result of task {task_id} cannot be stored: {cause}")
             if state not in states.EXCEPTION_STATES:
                 raise error from cause
-        short = self.encode_result(error, state)
-        return super()._store_result(task_id, short, state, request=Context())
+        short_error = self.encode_result(error, state)
+        # An empty request, because Celery may store a request's children and arguments too.
+        return super()._store_result(task_id, short_error, state, request=Context())
 
     def get_task_meta(self, task_id: str, cache: bool = True) -> Any:
         """Return the state and result of a task. If ``result.get(timeout=...)`` is the caller, that
@@ -410,7 +411,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
                 unready.setdefault(task.id, []).append(task)
         # Celery would wait for a nested group without a timeout. So such a group is yielded only
         # when it ``is_decided``. That is when all its tasks are ready, or when one of its tasks or
-        # of their parent tasks has failed.
+        # of their parent tasks has failed. ``watched`` has the ids of those tasks and parents.
         singles = set()
         nested = []
         for member in result.results:

@@ -171,9 +171,8 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
         if is_named(channel) and not local_channel.is_received:
             await local.listener.started()
             local_channel = local.open(channel)
-            local_channel.is_received = (
-                True  # first, so that a call that is cancelled is not repeated
-            )
+            # Set first, so that the joining is not repeated if this call is cancelled.
+            local_channel.is_received = True
             await self._in_turn(local, channel, partial(local.add_to_stored_groups, channel))
         while (body := await local_channel.get()) is MISSED and self._missed_type is None:
             pass
@@ -309,6 +308,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
             raise
 
     def _is_upgrading(self) -> bool:
+        """Whether the ring is still at the lowest feature level, and may have old members."""
         return Internals(self._store()).topology().level <= BASE_LEVEL
 
     async def _publish(self, verb: bytes, name: str, body: bytes) -> None:

@@ -138,7 +138,8 @@ class CacheDecorator:
         self._store = store
         self._session = store._session
         scope = store._scope.atomic(BUCKET, ttl, None).evicting(evict)
-        self._scope = scope._replace(serializer=store._scope.serializer)  # with the bucket's type
+        # If the store is a typed bucket, ``atomic`` has dropped its type, but the results keep it.
+        self._scope = scope._replace(serializer=store._scope.serializer)
         self._key = key
         self._name = name
         self._claim_ttl_ms = milliseconds("lock_ttl", lock_ttl)
@@ -229,7 +230,9 @@ class CacheDecorator:
         yield from LargeEntries(store._session, self._scope).sweep_seen([stem, *(longer or ())])
 
     def _delete_all(self, start: str) -> Call[None]:
-        """Delete the keys in which one or two digests follow ``start``."""
+        """Delete the keys in which one or two digests follow ``start``. A key is a function's
+        prefix, a digest of the arguments, and sometimes a second digest for a variant of the call,
+        such as ``f(x=1)`` for ``f(1)``."""
         # The name of another function may begin with this prefix.
         # So a key is deleted only if the text after the prefix is as long as one or two digests in
         # hexadecimal.

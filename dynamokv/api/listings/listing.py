@@ -170,7 +170,7 @@ class Pages(ExpiringPages):
                 part = undecided[start : start + limits.CALLS_AT_ONCE]
                 found = yield from together([self._read(page.keys[at]) for at in part])
                 for at, done in zip(part, found, strict=True):
-                    exists[at] = done.applied
+                    exists[at] = done.applied  # for a read: whether the key has a value
         return [*compress(page.keys, exists)]
 
     def _read(self, row: bytes) -> Call[m.AtomicDone]:
@@ -200,8 +200,8 @@ class Pages(ExpiringPages):
         among them. For an item, these are the other items of its partition key. For a counter, they
         are the other counters of its bucket."""
         shared = name.removesuffix(key_kinds.own_key(name))
-        is_marked = key_kinds.kind_of(name) is not ORDINARY
-        if is_marked and self.start.startswith(shared, row_keys.ROW_PREFIX_BYTES):
+        is_item_or_counter = key_kinds.kind_of(name) is not ORDINARY
+        if is_item_or_counter and self.start.startswith(shared, row_keys.ROW_PREFIX_BYTES):
             self.skip_to(row_keys.prefix_range(row_keys.partition_of(self.start), shared)[1])
 
     def skip_to(self, position: bytes) -> None:
@@ -217,8 +217,8 @@ class Pages(ExpiringPages):
         as_listed = shown if self._is_text else bytes
         self.expiries = {
             as_listed(row[first:]): expires_ms
-            for row, head in self._heads.items()
-            if (expires_ms := next_expiry_ms(head, wall_ms))
+            for row, record in self._heads.items()
+            if (expires_ms := next_expiry_ms(record, wall_ms))
         }
         try:
             return list(map(bytes.decode, keys)) if self._is_text else keys
@@ -294,8 +294,9 @@ def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
     # unknown here. Most resolvers keep a value even beside a newer delete, as ``keep_all`` does.
     scope = scope._replace(resolver=latest if atomic else keep_all)
     found = yield from bucket_prefixes(session, scope)
-    lasting = filterfalse(row_keys.is_transient_name, found)
-    wanted = [it for it in lasting if (it[0] >= _ATOMIC) == atomic]
+    # The transient buckets, such as those of locks and feeds, hold no data of the application.
+    of_application = filterfalse(row_keys.is_transient_name, found)
+    wanted = [it for it in of_application if (it[0] >= _ATOMIC) == atomic]
     return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]
 
 

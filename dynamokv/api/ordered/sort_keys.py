@@ -136,6 +136,7 @@ def _decoded_number(text: str) -> int | Decimal:
     sign = "-" if text.startswith("n") else ""
     if sign:
         text = text.removesuffix("~").translate(_COMPLEMENTS)
+    # The text is now as in ``p501.125``: a letter, the shifted exponent, a dot, and the digits.
     number = Decimal(f"{sign}0.{text[5:]}e{int(text[1:4]) - EXPONENT_MAX}")
     return int(number) if number == int(number) else number
 
@@ -182,7 +183,9 @@ def _encoded(part: object) -> str:
 
 
 def _number(number: Decimal) -> str:
-    """The sign as a letter, then the exponent, and then the significant digits."""
+    """The sign as a letter, then the exponent, and then the significant digits. 12.5 is 0.125e2,
+    and becomes ``p501.125``: ``EXPONENT_MAX`` is added to the exponent, so that none is
+    negative."""
     if number.is_nan():
         raise InvalidKey("NaN has no place in an order: pass another number to sort_key()")
     if number.is_infinite():

@@ -38,6 +38,7 @@ TYPED_COLUMN: Final = re.compile(rf"(.+) \(({TYPE_TAG})\)")
 
 _NUMBER: Final = re.compile(NUMBER)
 _TYPE_TAG: Final = re.compile(TYPE_TAG)
+# The start of a list or map whose first value is typed: `[{"S":` or `{"name": {"S":`.
 _COLLECTION: Final = re.compile(rf'(?:\[|\{{\s*"(?:[^"\\]|\\.)*+"\s*:)\s*\{{\s*"{TYPE_TAG}"\s*:')
 _EMPTY_COLLECTION: Final = re.compile(r"\[ *\]|\{ *\}")
 _QUOTED_CELL: Final = re.compile(r'"((?:[^"]++|"")*+)"')

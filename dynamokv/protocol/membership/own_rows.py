@@ -9,7 +9,7 @@ quarantine is lifted. If a row could not be read at the start, memory holds a sa
     votes      its Paxos promises                       no vote until the epoch has ended
     topology   the ring record                          that of another member
     horizons   up to when tombstones were collected     none; the other owners bring them back
-    copies     which moves its partial copies are of    none; moves to this member begin again
+    copies     the move that each partial copy is for   none; moves to this member begin again
     doubt      where it may have lost writes            all partitions are in doubt
     marks      how far each peer has written            none; a peer's mark may put it in doubt
     trees      its Merkle trees                         built from the data
@@ -103,7 +103,7 @@ class OwnRowRepair:
         ]
 
     def on_stored(self, event: OwnRowsStored) -> list[Effect]:
-        """Lift the quarantine, now that the rows are durable.
+        """Lift the quarantine of the ranges ``event.lost``, now that their rows are durable.
 
         If hints were lost, anti-entropy is told to compare all partitions.
         """

@@ -50,7 +50,8 @@ class Pauses[Key](dict[Key, tuple[float, float]]):
         """Begin a pause, unless one is running. Returns whether it has begun."""
         until, seconds = self.pop(key, (-inf, 0.0))
         if is_new := now >= until:
-            half_lives = (now - until + seconds) / self._half_life
+            since_last_began = now - until + seconds
+            half_lives = since_last_began / self._half_life
             seconds = max(self._first, 2 * seconds * 0.5**half_lives)
             until = now + seconds
         self[key] = until, seconds

@@ -62,7 +62,7 @@ class HealthLog(Mechanism):
         state = self._life.state
         reach = self._life.reach
         # At ``SLOPPY_QUORUM`` only the owners in this region count, and at ``ANY`` all do. A region
-        # that owns nothing yet has a warning of its own.
+        # that owns nothing yet has a warning of its own, so its members count all owners.
         has_data = state.ring.region in state.ring.record.regions
         level = Consistency.SLOPPY_QUORUM if has_data else Consistency.ANY
         return alerts.why_unreadable(state, reach.answering(), level) if reach.missing_since else ""
@@ -83,11 +83,14 @@ class HealthLog(Mechanism):
         ]
         if alerts.lacks_copies(state):
             names.append("the ring is degraded")
-        copies = ""
+        copies_text = ""
         if names:
-            copies = alerts.copies_text(alerts.write_copies(state), alerts.copies_meant(record))
+            copies_text = alerts.copies_text(
+                alerts.write_copies(state), alerts.copies_meant(record)
+            )
         size_limit = state.health.memory_full
-        faults = dict.fromkeys(names, copies) | {
+        # All possible faults. Those that are not present have empty details.
+        faults = dict.fromkeys(names, copies_text) | {
             **dict(region_fault(record, region, state.contact) for region in regions),
             "the ring has lost a majority": alerts.why_no_majority(state),
             "some keys cannot be read": self._why_unreadable(),
