@@ -91,7 +91,8 @@ class Pacer:
         while True:
             began = clock.monotonic()
             try:
-                # ``within_rate`` resends what a rate limit refuses, after the lambda's pause.
+                # ``within_rate`` resends what a rate limit refuses. Before that, it yields the
+                # items of the lambda's list, and a call that yields a number sleeps that long.
                 result = self._store.run(within_rate(call(), lambda seconds, _: [seconds]))
             except (QuorumError, Overloaded) as error:
                 now = clock.monotonic()

@@ -78,6 +78,8 @@ def own_key(name: bytes) -> bytes:
 def hashed_part(name: bytes) -> bytes:
     """The part of a storage name that decides its partition. Hot paths call this only if
     ``ITEM_BYTE in name``."""
-    start = 1 + name[0] % 128  # as in ``split_name``: the key follows the bucket
+    # A name is one byte, the bucket, and the key. That byte is the bucket's length, plus 128 if the
+    # key is atomic.
+    start = 1 + name[0] % 128
     end = name.find(SEPARATOR, start) if name.startswith(ITEMS, start) else -1
     return name if end < 0 else name[:end]

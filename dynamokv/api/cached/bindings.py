@@ -291,5 +291,5 @@ def _form(value: Any) -> str | None:
     if isinstance(value, type) and not _is_global(value):
         return None
     with ignoring(NoStableForm):
-        return canonical(value, whole=False)
+        return canonical(value, whole=False)  # without the values of its cached properties
     return constant_form(value)

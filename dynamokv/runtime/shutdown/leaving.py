@@ -77,6 +77,7 @@ RETURNS: Final = "this host has handed over but has not stopped, so its member s
 
 def may_hand_over(config: NodeConfig) -> bool:
     """Whether the ring may need this member at its stop."""
+    # With "attach", this process only uses a member that another process of its host runs.
     return config.shared != "attach" and (config.leave_on_exit or has_files(config))
 
 
@@ -87,7 +88,8 @@ def is_stop_due(program: Program) -> bool:
 
 
 def unshared_stop(member: MemberRuntime, config: NodeConfig) -> MemberStop | None:
-    """The stop of a member that is not shared; None if it never hands over."""
+    """The stop of a member that is not shared by the processes of its host; None if it never hands
+    over."""
     if not may_hand_over(config):
         return None
     program = detect(config.server)
@@ -168,6 +170,7 @@ class MemberStop:
     async def after_failed_start(self, error: BaseException) -> None:
         """Hand over if the start was cancelled, or a new member will not try again."""
         is_cancelled = isinstance(error, asyncio.CancelledError)
+        # The context variable holds a function, which says whether this task will start again.
         if is_cancelled or (self._was_new and not stopping.is_retried.get()()):
             await self.hand_over_if_it_ends()
         await self.finish()

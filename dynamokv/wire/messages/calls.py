@@ -4,6 +4,8 @@ A client sends them to a member. A member that does not own the key forwards the
 
 A request begins with its ``id``, which the reply repeats, the ``version`` of the ring that its
 sender knows, and ``budget_ms``, the time that it has left. ``level`` is its consistency level.
+Each topology of the ring is numbered by an *epoch*. The version is the latest epoch that has
+changed which members count in some partition's quorums.
 
 ``@message`` gives a class its tag on the wire, and its *traits*, which say how the layers treat it.
 A ``Parallel`` list is as long as the last list before it that is not parallel itself.
@@ -80,6 +82,7 @@ class PutRequest(NamedTuple):
     @property
     def repeats_a_name(self) -> bool:
         """Whether it has several writes of one name."""
+        # ``contexts`` is as long as ``names``, or else empty, and then no name may be repeated.
         return len({*self.names}) < len(self.contexts)
 
     def validate(self) -> None:

@@ -61,7 +61,7 @@ class Poll(NamedTuple):
     hold_ms: Duration
     handles: list[int]
     names: Parallel[list[AnyName]]
-    dropped: list[Bulk]
+    dropped: list[Bulk]  # a ``Bulk`` is an int that counts towards the message's size
 
 
 @message(73, Trait.CALL_ANSWER)

@@ -88,6 +88,7 @@ class ExpirySweep(BackgroundTask):
             return self._remover.begin([*map(self._expired.pop, keys)], now)
         if not self._seek_rows():
             self.sleep()
+            # The sweep is over. Rest for at least ``REST_SCANS`` times as long as it took.
             self._next_at = now + max(limits.COLLECT_SECONDS, REST_SCANS * (now - self._began))
         elif self.has_turn(now):  # the rate limit of background work allows it
             self._read()

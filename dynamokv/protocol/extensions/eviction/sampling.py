@@ -200,9 +200,9 @@ class Sample:
         if parts := parts_of(record):
             self._cleared_parts.update(parts)
         else:
-            # The value counts as expired long ago, and as unmarked. The delete of an unmarked value
-            # has a condition that never holds, so the key's coordinator removes the value only if
-            # the coordinator too finds it cleared or expired.
+            # The value counts as expired long ago, and as unmarked. A marked victim is deleted
+            # outright. For an unmarked one, the key's coordinator is only made to look at the key,
+            # and removes the value only if it too finds it cleared or expired (``removal.py``).
             self._found[value.key] = value._replace(expires_ms=CLEARED_MS, is_marked=False)
 
     def _rate(self, value: Candidate, size_bytes: int) -> policy.Rated:

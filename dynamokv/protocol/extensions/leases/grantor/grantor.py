@@ -131,7 +131,9 @@ class Grantor:
         lease = self._grants.leases.get(holder)
         effects = list[Effect]()
         if lease is not None and lease.run != request.run:
-            if lease.until > now:  # workers may still read the table of the holder's earlier run
+            # The holder has restarted. Until the old lease runs out, other processes of its host
+            # may still read the copies that its earlier run has shared with them.
+            if lease.until > now:
                 return []
             effects = self._answers.on_lease_ended(holder, now)
         return effects + self._grants.on_request(holder, request, now)
@@ -172,6 +174,8 @@ class Grantor:
         # A key counts as changing while a write of it is on its way to the disk (``staged``), or
         # while a borrower has yet to drop its copy.
         recalled = [] if is_unsure else [it.keys or () for it in self._loans.recalls.values()]
+        # Nor may the holder rely on a partition whose copy here is unfit to give a Paxos promise,
+        # for example because it is damaged. ``why_not`` returns None for a fit one.
         return self._summaries.summary_of(
             id,
             partitions,
