@@ -363,9 +363,12 @@ class _ImportSource:
             else:
                 if schema.expires:
                     entries = tables.with_expiry(entries, schema.expires)
+                # Refuse a ``ttl`` that looks like a Unix time, unless the user has said, with
+                # ``expires_column=""``, that the file has no expiry times.
                 if schema.expires != "":
                     entries = tables.without_dates(entries, scope.clock.wall_ms())
                 rows = rows_of(scope, entries, defaults)
+            # Refuse ordinary keys for a bucket that has an index, a feed or other kinds of keys.
             if check and not (ordinary or self._is_export):
                 rows = check.passed(rows)
             for name, record, _ in rows:

@@ -59,7 +59,8 @@ def plan_in_room(record: RingRecord, ledger: RoomLedger, presence: Presence) -> 
         return planned
     members = []
     for member in record.members:
-        share = min(1, ledger.capacity(member.node_id) / record.partitions)
+        partitions_that_fit = ledger.capacity(member.node_id)
+        share = min(1, partitions_that_fit / record.partitions)
         members.append(replace(member, weight=max(1, int(share * WEIGHT_MAX))))
     return (yield from replan(replace(record, members=tuple(members)), presence))
 

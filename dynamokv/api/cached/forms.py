@@ -293,7 +293,9 @@ def _default_form(field: Any) -> str | None:
 
 
 def _zone_name(zone: Any) -> str | tuple[str] | None:
-    """What identifies a time zone, apart from its present offset."""
+    """What identifies a time zone, apart from its present offset; None if the offset says it all.
+    A name that is not from ``zoneinfo`` comes in a tuple, so that the forms of pytz's and
+    zoneinfo's ``Europe/Berlin`` differ."""
     if isinstance(key := getattr(zone, "key", None), str):  # zoneinfo
         return key
     if zone.utcoffset(None) is not None:  # a fixed offset

@@ -45,7 +45,7 @@ COPY_BYTES: Final = limits.MiB
 def checkpoint_of(feed: Feed) -> SharedCheckpoint:
     """The checkpoint that records how far the copying has come."""
     shared = SharedCheckpoint(feed.items, catalogs.FEED_MARK + feed.stored.name)
-    shared.tag = [feed.stored.id]
+    shared.tag = [feed.stored.id]  # so that one of an earlier feed of this name does not count
     return shared
 
 
@@ -108,7 +108,7 @@ class FeedCopy:
             space.reads = unchanged
             space.writes = {**unchanged}
             space.feeds = {name: [self._feed] for name in unchanged}
-            space.makes_copies = True
+            space.makes_copies = True  # the feed gets their present values, though none changes
             return [*group], None
 
         scope = self._feed.items

@@ -134,12 +134,15 @@ class HeldKeys:
 
     def release_all(self, names: list[bytes], id: bytes, how: Release) -> Call[None]:
         """``release`` for several keys. Raises the first error."""
+        # The options are a content, an expected version and a ``ttl_ms``. A release puts the
+        # intent's id and ``how`` in the first two.
         calls = dict.fromkeys(names, (id, how.value, 0))
         all_done((yield from self.send_all(calls, Action.RELEASE)))
 
     def release(self, name: bytes, id: bytes, how: Release) -> Call[AtomicDone]:
         """End the intent with this id, if the key still has it. The answer has what the key holds
-        afterwards. No intent has the empty id, so a release with ``b""`` only fetches that."""
+        afterwards. No intent has the empty id, so a release with ``b""`` only fetches that. Only
+        with ``UNDO_IF_LATE`` can the answer show an intent."""
         return self.send(name, Action.RELEASE, id, how.value)
 
     def finish(self, primary: WriteIntent) -> Call[None]:
@@ -151,6 +154,7 @@ class HeldKeys:
         """Read a key, and keep it from changing until the attempt with this id holds or releases
         it. Without such a reservation, some other write of a busy key would always come between the
         transaction's read and its lock."""
+        # The reservation is an intent without a new value, and the key is its own primary.
         intent = WriteIntent(id, name, [], patience_ms)
         yield from self.send(name, Action.HOLD, intent.encode(), waits=True)
         found = yield from self.release(name, b"", Release.UNDO_IF_LATE)

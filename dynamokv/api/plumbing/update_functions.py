@@ -28,8 +28,8 @@ def apply(function: Callable[[Any], Any], found: Any, default: Any) -> tuple[Any
     outside = _running.set(running)
     try:
         running += [True]
-        # ``PLAIN`` types are immutable. ``changeable`` copies any other default, unless it is a
-        # sentinel. If the function changes a sentinel, ``apply_to_marker`` restores it.
+        # ``PLAIN`` types are immutable. Any other default has been copied by now, unless it is a
+        # sentinel (a *marker*). If the function changes that, ``apply_to_marker`` restores it.
         if found is default and type(found) not in PLAIN:
             return apply_to_marker(function, default)
         return found, function(found)

@@ -126,7 +126,7 @@ def first_reachable(
     # Leave out fallback members that have not yet answered on a new connection, because they may be
     # unable to reach this node.
     unanswered = state.features.awaited.difference(replicas)
-    stalled = state.peers.withdrawn - {state.node_id}
+    stalled = state.peers.withdrawn - {state.node_id}  # their disks do not answer
     unfit = {*passed_over, *unanswered, *stalled}
     able = [it for it in listed if it in state.peers.up and it not in unfit]
     # N is the number of owners in the list. It may be below the ring's ``n``, and is 0 in a region
@@ -164,4 +164,5 @@ def silent_at(state: NodeState, deadline: float, asked: Iterable[NodeId]) -> flo
     now = state.clock.monotonic()
     third_of_time_left = (deadline - now) / 3
     seconds = min(SILENT_SECONDS, max(third_of_time_left, state.settings.hedge_after))
+    # ``patience`` adds time for the round trips to distant members.
     return min(deadline, now + state.patience(seconds, asked))

@@ -11,8 +11,8 @@ holds one of these:
   *item* is an atomic key of an ordered bucket.
 
 Rules:
-    - Rows are read directly from the store, without the coordinator or the read table. So nothing
-      is repaired, and no key counts as used for eviction.
+    - Rows are read directly from the store, without the coordinator or the cache of local reads.
+      So nothing is repaired, and no key counts as used for eviction.
     - No value is sent, and only intents and the parts of counters are decoded.
 """
 
@@ -136,7 +136,7 @@ def _describe_key(core: MemberNode, request: Inspect) -> dict[str, Any]:
         "owners": [*dict.fromkeys((*state.ring.owners[partition], *replicas_of(owners)))],
         "digest": records.digest(record),
         "hints": _hints(state, key),
-        "hinted": [*state.hints.by_target],
+        "hinted": [*state.hints.by_target],  # the members for which hints of any key wait here
         "copy": {
             "state": copy_state,
             "vector_clock": {
@@ -283,6 +283,8 @@ def _live_keys(state: NodeState, request: Inspect) -> dict[str, Any]:
     if unfit := state.health.why_not(eligibility.READ_ALONE):
         raise ValueError(unfit)
     items = bucket + ITEMS
+    # The distinct sets of owners. ``requested`` has the owners of each partition, and
+    # ``shared_owners`` is set if these are the same for all partitions.
     groups = {ring.shared_owners} if ring.shared_owners else set(ring.requested)
     # The sets of owners that this member belongs to. ``JointOwners`` are those of a moving
     # partition.

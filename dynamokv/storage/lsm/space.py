@@ -272,7 +272,7 @@ class Space:
         self._files_offset = self._used_offset = self._data_offset = 0.0
         # The time of the last check for a pause in the writes, and the log's written bytes then.
         self._checked_at = -inf
-        self._checked_bytes = 0
+        self._written_at_check = 0
         # The active memtable of the last tick, and the largest size that a tick has seen it have.
         self._memtable: Memtable | None = None
         self._peak_bytes = 0
@@ -281,8 +281,8 @@ class Space:
         self._deletions = (0, 0)  # in memtables, and in tables
         self._estimated_state: object = None
         self._estimated_at = -inf
-        self._estimated_bytes = 0
-        self._purged_bytes = inf  # written to the log when an estimate last led to a purge
+        self._written_at_estimate = 0
+        self._written_at_purge = inf  # written to the log when an estimate last led to a purge
         # The store's count of dropped and received ranges, and when that last changed.
         self._moves = 0
         self._moved_at = -inf
@@ -386,9 +386,9 @@ class Space:
         if now - self._checked_at < QUIET_SECONDS:
             self.note_write()
         else:
-            is_quiet = written_bytes - self._checked_bytes < QUIET_BYTES
+            is_quiet = written_bytes - self._written_at_check < QUIET_BYTES
             self._checked_at = now
-            self._checked_bytes = written_bytes
+            self._written_at_check = written_bytes
             self.measure()
             self._check_garbage(now, is_quiet=is_quiet)
             self._sample_lasting(now, is_quiet=is_quiet)
@@ -513,7 +513,7 @@ class Space:
             )
         elif state != self._estimated_state:
             # Any other change: count only the garbage that compactions will not soon remove.
-            rate = 0 if is_quiet else (written - self._estimated_bytes) / since_estimate
+            rate = 0 if is_quiet else (written - self._written_at_estimate) / since_estimate
             least_bytes = max(least_bytes, files_bytes * TRAFFIC_SHARE)
             traffic_bytes = rate * TRAFFIC_SECONDS
             garbage_bytes = (
@@ -528,11 +528,11 @@ class Space:
             return
         self._estimated_state = state
         self._estimated_at = now
-        self._estimated_bytes = written
+        self._written_at_estimate = written
         if not any(deletions):
             self._deletions = deletions
         if garbage_bytes >= least_bytes:
-            self._purged_bytes = written
+            self._written_at_purge = written
             self._want_purge(
                 files_bytes - garbage_bytes,
                 files_bytes,
@@ -573,7 +573,7 @@ class Space:
             large_share, small_share = garbage.shares_worth_purging(view)
         large_bytes = large_share * _table_bytes(view)
         small_bytes = small_share * _table_bytes(view)
-        if self._log.written_bytes - self._purged_bytes >= small_bytes:
+        if self._log.written_bytes - self._written_at_purge >= small_bytes:
             small_bytes /= 2  # as much was written since the last purge, as in a queue
         in_log = self._peak_bytes - view.active.size_bytes if view.active is self._memtable else 0
         return large_bytes + small_bytes + in_log

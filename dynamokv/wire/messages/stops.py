@@ -46,7 +46,8 @@ class HintsLeft(NamedTuple):
 @message(149)
 class GivenUp(NamedTuple):
     """Follows an ``Absence``: ``others`` is the number of members that were away together with
-    ``member``, and are not in the ring any more."""
+    ``member``, and are not in the ring any more. They still count as missing when the receiver
+    decides whether ``member`` can be removed without the loss of a write."""
 
     member: MemberId
     others: int
@@ -55,7 +56,7 @@ class GivenUp(NamedTuple):
 @message(166)
 class QuorumThen(NamedTuple):
     """Follows an ``Absence``. ``holders`` is the size that a write quorum had when ``member`` went
-    away. So each write that this member has acknowledged was held by at least that many members."""
+    away. So each write that ``member`` has acknowledged was held by at least that many members."""
 
     member: MemberId
     holders: int

@@ -36,13 +36,14 @@ def _waits_for(life: Lifecycle) -> str:
     health = state.health
     if life.seeker is not None:  # step 1
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
-    if health.refusal or life.phase is Phase.CHECKING:  # step 2, or it has lost that check
+    # Step 2. ``refusal`` is set if the member serves nothing, as after it has lost that check.
+    if health.refusal or life.phase is Phase.CHECKING:
         asking = "this member is asking its seeds and peers whether its ring is still theirs"
         return health.refusal or life.meetings.why_behind() or asking
     topology = state.ring.record
     mine = topology.member(state.node_id)
     voters = topology.voter_addresses
-    if mine is not None and mine.address != state.settings.address:
+    if mine is not None and mine.address != state.settings.address:  # step 3
         return (
             f"this member has moved from {mine.address} to {state.settings.address}, and a "
             f"majority of the voters must be up to record the new address: {', '.join(voters)}. "
@@ -54,7 +55,7 @@ def _waits_for(life: Lifecycle) -> str:
     progress = filling(life)  # step 4
     if progress is not None:
         return _copying(life, progress)
-    if life.move.correction:  # its entry in the record differs from its settings
+    if life.move.correction:  # step 3: its entry in the record differs from its settings
         return (
             "the voters have not recorded this member's new zone or weight yet: "
             f"{', '.join(voters)}"
