@@ -343,12 +343,12 @@ class Listing:
         self._question = question
         self._seed = seed
         self._digest_of = digest_of
-        self._listed = table_of(question.leaves)
+        self._listed = table_of(question.leaves)  # by leaf, whether the question lists it
         pairs = zip(question.hashes, question.digests, strict=True)
         # The asker's keys that are not matched yet: (hash, digest) -> index in the question.
         self._places = {pair: index for index, pair in enumerate(pairs)}
-        self._found = bytearray(len(question.hashes))
-        self._keys: list[bytes] = []
+        self._found = bytearray(len(question.hashes))  # by that index, whether it has matched
+        self._keys: list[bytes] = []  # own keys that the asker lacks, or has with another digest
         self._size_bytes = HEAD_BYTES + OVERHEAD_BYTES * len(question.hashes)
 
     def on_rows(self, rows: Rows, following: bytes) -> Compared | None:
@@ -398,7 +398,7 @@ class RangeListing:
         self._question = question
         self._seed = seed
         self._digest_of = digest_of
-        self._listed = table_of(question.leaves)
+        self._listed = table_of(question.leaves)  # by leaf, whether the question lists it
         self._ranges = RangeSums(question.prefix, question.cuts, seed ^ question.salt)
 
     def on_rows(self, rows: Rows, following: bytes) -> DifferingRanges | None:

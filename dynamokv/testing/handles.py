@@ -133,7 +133,7 @@ class _SimulatedMember(Participant, MemberRole):
         process = session.running()
         core: Any = process.core
         counted = {
-            **dict.fromkeys(metrics.WATCHED, 0),
+            **dict.fromkeys(metrics.WATCHED, 0),  # counters that are reported even while 0
             **process.state.load.counters(),
             **process.state.counters,
             **process.executor.counters,

@@ -148,8 +148,10 @@ class ReadersKey:
     def __init__(self, items: Scope, name: str) -> None:
         self._items = items
         self._name = name
+        # The record is kept in the internal bucket that also has the checkpoints of index builds.
         self._scope = catalogs_of(items)._replace(prefix=atomic_name(BUILD_BUCKET, b""))
-        self._key = place_of_entries(items, name)[1] + "readers"
+        bucket_and_index = place_of_entries(items, name)[1]  # both names, as one text
+        self._key = bucket_and_index + "readers"
 
     def read(self, index: StoredIndex) -> Call[IndexReaders]:
         """The present record."""
@@ -219,7 +221,8 @@ class ReadersKey:
         missing fence is how ``create_index`` learns that writers have not updated the index."""
         if index.created <= fence_of(self._items) < record.version:
             yield from raise_fence(self._items, record.version)
-            yield from lift_if_unused(self._items, (yield from load(self._items)))  # if dropped
+            # If the bucket's last index or feed was dropped meanwhile, the fence has to go again.
+            yield from lift_if_unused(self._items, (yield from load(self._items)))
 
     def _catalog_in(self, space: Workspace) -> BucketCatalog:
         return catalog_in(self._items, space[catalog_name(self._items)].content)
@@ -230,6 +233,7 @@ class ReadersKey:
         space.writes[self._scope.name(self._key)] = self._copy_of(value)
 
     def _copy_of(self, value: object) -> KeyCopy:
+        """A value as a write of a transaction. The commit gives it its real version."""
         return KeyCopy(version=1, content=calls.encode(self._scope, value))
 
 

@@ -77,7 +77,7 @@ class Rewrite:
                 f"progress must be a plain function, not {errors.repr_of(progress):.60}"
             )
         self._session = session
-        self._scope = scope.of_any_kind()
+        self._scope = scope.of_any_kind()  # takes keys as stored, also those of ordered items
         self._forms = NewForms(scope, drop)
         self._progress = progress
         self._pages = Pages(self._scope, b"", _key_in(after))
@@ -127,8 +127,9 @@ class Rewrite:
             return False
 
     def _persist[T](self, start: Callable[[], Call[T]]) -> Call[T]:
-        """Run the call that ``start`` makes, and wait where a rate limit refuses it. A call pauses
-        by yielding seconds, which is all that the innermost function supplies."""
+        """Run the call that ``start`` makes, and keep trying while a rate limit refuses it."""
+        # ``within_rate`` repeats single requests, and ``paced`` the whole call. A call pauses by
+        # yielding seconds, so ``[seconds]`` is one pause before a request is repeated.
         return paced(self._scope, lambda: within_rate(start(), lambda seconds, _: [seconds]))
 
 

@@ -165,11 +165,13 @@ _DECIMAL_TAG: Final = 4
 _DECODERS = dict.fromkeys(_FOREIGN_TAGS, _refuse_tag) | {
     _DECIMAL_TAG: lambda parts, _: _decimal_of()(parts)
 }
-_NO_VALUES = (cbor2.CBORSimpleValue, type(cbor2.undefined))
+_FOREIGN_TYPES = (cbor2.CBORSimpleValue, type(cbor2.undefined))
+"""Types that cbor2 can decode, but that ``dumps`` never writes."""
 
 
 def _load_closed(data: bytes, tag_hook: Callable[[Any, bool], object] = _refuse_tag) -> Any:
-    """Decode an item that may contain others. Tags that values do not use are refused."""
+    """Decode an item that may contain others, to a closed set of types: tags that values do not
+    use are refused."""
     return _loads(
         data,
         max_depth=_CBOR_DEPTH_MAX,
@@ -383,7 +385,7 @@ def encode_value(
     serializer: Serializer,
     bytes_max: float = limits.VALUE_BYTES_MAX,
     *,
-    is_upgrading: Callable[[], bool] = bool,
+    is_upgrading: Callable[[], bool] = bool,  # ``bool()`` is False
 ) -> bytes:
     """The stored form of a value.
 
@@ -753,7 +755,7 @@ def _load_unmarked(data: bytes) -> object:
     else:
         # Decode as an array of the item and the mark: any bytes between them make this fail.
         value, last = _load_closed(_PAIR + data + _DEFAULT_ITEM)
-        is_ours = last == _DEFAULT and not isinstance(value, _NO_VALUES)
+        is_ours = last == _DEFAULT and not isinstance(value, _FOREIGN_TYPES)
     if not is_ours:
         raise ValueError("the stored value was not written by the default serializer")
     return value

@@ -69,7 +69,8 @@ _TYPED_ITEMS: Final = re.compile(rf"(?:\[\s*)?{_TYPED_ITEM}")
 _BATCH: Final = re.compile(r'\[\s*\{\s*"PutRequest"\s*:\s*\{\s*"Item"')
 _OF_A_SCAN: Final = frozenset(("ScannedCount", "TableName"))
 """This and the three patterns above recognise DynamoDB's JSON, which has a reader of its own."""
-_OBJECTS: Final = re.compile(r'\[\s*\{|\{\s*"(?:total|hits)"')
+_START_OF_RECORDS: Final = re.compile(r'\[\s*\{|\{\s*"(?:total|hits)"')
+"""The start of a list of objects, or of Elasticsearch's ``{"total": ..., "hits": [...]}``."""
 _RECORDS: Final = re.compile(r"(?i)items|rows|data|results?|records|entries|kvs|hits|doc(ument)?s")
 _METADATA: Final = re.compile(
     r"(?i)_?(next.*|prev.*|total.*|.*cursor|(scanned|row_?)?count|(response)?meta(data)?|links|page"
@@ -199,7 +200,7 @@ def _refuse_envelope(text: Text) -> None:
     is_empty_scan = found.keys() & _OF_A_SCAN and re.match(r"\[\s*\]", value)
     if name in ("Item", "Items") and (_TYPED_ITEMS.match(value) or is_empty_scan):
         raise ValueError("the file is DynamoDB's JSON: pass --format dynamodb and --key-column")
-    is_list = _RECORDS.fullmatch(name) and _OBJECTS.match(value)
+    is_list = _RECORDS.fullmatch(name) and _START_OF_RECORDS.match(value)
     # DynamoDB's batches list their items under the name of a table, which may be any name.
     is_batch = "UnprocessedKeys" in found or _BATCH.match(value)
     # A list that is known to be the only member is taken for the value of a key in a map.

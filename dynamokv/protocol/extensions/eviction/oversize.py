@@ -107,8 +107,8 @@ class Oversize:
             return staying + needed <= room * TARGET
         # A member that is not full takes one more value, however large, so the largest part need
         # not fit. If nothing is removable, admitting the entry evicts nothing, and does no harm.
-        is_stored = needed <= room and staying + needed - max(parts.values()) < room
-        return is_stored or not self._removable_bytes
+        can_be_stored = needed <= room and staying + needed - max(parts.values()) < room
+        return can_be_stored or not self._removable_bytes
 
     def _survey(self) -> None:
         """Estimate the bytes that stay. ``scanner.turns`` is 1 once it has seen all rows."""
@@ -164,6 +164,7 @@ def _values_in(request: Any) -> Iterator[tuple[bytes, int, bool]]:
     """The name and the size of each value that a request writes, and whether it is marked."""
     is_put = type(request) is PutRequest
     values = request.values if is_put else [call.content for call in calls_of(request)]
+    # A marked value begins with a header. For an atomic key, its first byte is the mark.
     marks = evictable.HEADER if is_put else evictable.KINDS
     for name, value in zip(request.names, values, strict=False):
         if len(value) >= LARGE_BYTES_MIN:

@@ -262,12 +262,14 @@ class _Obstacles:
             if members:
                 names = ", ".join(sorted(map(state.ring.address_of, members)))
                 return f"waits for {names}, {cause}"
+        # "waits for room at ...", or empty if no member lacks room for these moves.
         return self._life.changes.rooms.awaited(self._crowded[role])
 
 
 def filling(life: Lifecycle) -> dict[str, Any] | None:
     """Progress of the copying of partitions to this member: what was copied, how fast, and from
-    which members. None when it has nothing to copy.
+    which members. None when it has nothing to copy. The fields ``replaces`` and ``damaged`` of
+    the result never vary.
     """
     state = life.state
     copies = life.transfers

@@ -293,7 +293,8 @@ class LeasedCopies:
                 self.unsettling += 1
             if leased and table.drop(key[ROW_PREFIX_BYTES:]):
                 partition = partition_of(key)
-                # Note that the key may return to the table after the write.
+                # Note that the key may return to the table after the write. It may not if a read of
+                # its partition has failed (``damaged``): repair may then store an older record.
                 if partition in leased and partition not in settled.damaged:
                     settled.was_cached.add(key)
         if len(settled.was_cached) > WAS_CACHED_MAX:
@@ -334,21 +335,21 @@ class LeasedCopies:
         """Settle the keys of writes that have been answered. Returns whether any of these keys has
         returned to the table."""
         settled = self.settled
-        is_in_use = False
+        any_returned = False
         for key, digest in zip(keys, digests, strict=True):
             if key not in settled.missed and (record := self._record_with(key, digest)):
                 settled.unsettled.pop(key, None)
                 if key in settled.was_cached:
                     self._cache(key, record)
-                    is_in_use = True
-        return is_in_use
+                    any_returned = True
+        return any_returned
 
     def settle_ended(self) -> bool:
         """Call ``after_write`` for each write in ``ended``. Returns whether any key has returned to
         the table."""
-        in_use = [self.after_write(*write) for write in self.ended] if self.partitions else ()
+        returned = [self.after_write(*write) for write in self.ended] if self.partitions else ()
         self.ended.clear()
-        return any(in_use)
+        return any(returned)
 
     def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
         """Treat a read that another coordinator has answered like a quorum read of this member, if
@@ -367,6 +368,7 @@ class LeasedCopies:
     def _cache(self, key: bytes, record: bytes) -> None:
         assert self.table is not None
         self.settled.was_cached.discard(key)
+        # Locks and elections are never read from a copy.
         if partition_of(key) in self.partitions and not is_lock_row(key):
             self.table.put(key[ROW_PREFIX_BYTES:], self._copy_of(key, record))
 
