@@ -73,6 +73,7 @@ def parts_of(items: list[bytes]) -> list[list[bytes]]:
 def content_of(value: bytes) -> bytes | frozenset[bytes]:
     """A sibling's value in a form that can be compared. For a set, that is only its items, because
     each restore writes them under a new random id."""
+    # ``set_of`` takes a record, so wrap the value in one that never expires. Any time will do.
     found = (
         set_of(single_version(time=1, value=value, expires_ms=0), 0)
         if stored.is_set(value)

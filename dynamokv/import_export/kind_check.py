@@ -127,6 +127,7 @@ class KindCheck:
         if name.startswith(CATALOGS):
             with suppress(UsageError):  # ``RingIndexes`` reports a malformed catalog
                 bucket = bucket_name(definitions_in(name, record)[0])
+        # The record only tells a set from an ordinary key, and a set's kind is always stated.
         kind = self._kind_of(name, record if is_stated else b"")
         self._in_file[bucket].add(kind)
         if not is_stated and (bucket, kind) not in self._checked:

@@ -110,7 +110,8 @@ class ClassAdmission:
                 kinds = sampled | {path: it for path, it in kinds.items() if it}
             rules = ClassRules(self._entries, reading, record)
             self.problem = rules.problem_with(kinds)
-            # An older class, which has ``lost`` an indexed field, must not be recorded.
+            # An older class, which has ``lost`` an indexed field, must not be recorded. Nor must a
+            # class that has ``renamed`` one.
             is_older = bool(rules.lost) and not is_creator
             may_record = not (self.problem or rules.renamed or is_older)
             # ``members`` are the names of a class's fields, and ``lacking`` are the indexed fields
@@ -161,6 +162,8 @@ class ClassAdmission:
         if reading and reading.undeclared:
             _, items = yield from sample(session, self._entries, SAMPLE_ITEMS)
             seen = _types_of_all(self._entries, items)
+            # Assume that the next class reads these fields unchanged: in each type that the sample
+            # has, and also where an item lacks them (``MISSING``).
             reading.types |= {it: sorted(seen[it] | {MISSING}) for it in reading.undeclared}
             if not reading.lacking:
                 proof = self._proof_of(reading)
@@ -224,6 +227,7 @@ class ClassAdmission:
             return []
         types = types_in(self._entries, after)
         self._rules.check_value(item, before, after, types)
+        # A reader ``takes`` these stored types if its classes are certain to read them unchanged.
         return [name for name, it in self._other_readers.items() if not it.takes(types)]
 
     def notes(self, readers: list[str], item: bytes) -> dict[bytes, KeyCopy] | None:
@@ -308,5 +312,6 @@ def _reading_of(entries: IndexEntries) -> ClassReading | None:
 
 
 def _first_step_only(_count: int) -> Call[None]:
-    """A ``Pace`` that ends a proof before its second step."""
+    """End a proof before its second step. A proof calls its ``Pace`` between steps, with the number
+    of items that are done."""
     raise errors.UsageError("the proof takes longer")

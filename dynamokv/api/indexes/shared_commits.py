@@ -93,6 +93,7 @@ class SharedWrite:
         key_turn: its place in the queue of its key.
 
     Attributes:
+        item: the storage name of its key.
         until: its deadline.
         answer: its result, or None until it has one. It is an error only if the outcome is unknown.
         attempts: how many shared commits have taken it.
@@ -174,7 +175,9 @@ class SharedWrite:
     def _enter_bucket_queue(self) -> TransactionTurn:
         turn = TransactionTurn(self.scope, self.key_turn.timeout)
         self.bucket_turn = turn
-        turn.enter(self.item[: self.item[0] - TO_PREFIX_BYTES], self.loop)
+        # The first byte of a storage name tells how long its bucket's prefix is.
+        bucket_prefix = self.item[: self.item[0] - TO_PREFIX_BYTES]
+        turn.enter(bucket_prefix, self.loop)
         if len(turn.offers()) < limits.TRANSACTIONS_AT_ONCE:
             turn.patience = TURN_SECONDS
         return turn
@@ -269,12 +272,14 @@ class SharedCommit:
         self._firsts: list[SharedWrite] = []  # the first taken write of each key
         self._answers: dict[SharedWrite, AtomicDone] = {}
         self._may_commit = self._is_over = False
+        # The arguments of ``Indeterminate``: replies needed, replies got, failures, and a detail.
         self._why_unknown: tuple[Any, ...] = 1, 0, (), "the call that made its commit has stopped"
         self._steps = self._attempt()
         self._step: Any = None  # what ``_steps`` has last yielded, and waits for
 
     def lead(self) -> Call[None]:
         """Take the writes, and commit them."""
+        # This commit has a queue of its own, for its callers. The first one sends the requests.
         with TransactionTurn(self.leader.scope) as turn:
             turn.enter_to_finish(self)
             try:
@@ -446,6 +451,8 @@ class SharedCommit:
         self._may_commit = True  # set before ``has_left`` is read, so no leaving caller is missed
         if any(it.has_left for it in self._answers):
             self._may_commit = False
+        # Say that a key was read at version 8, and gets three values. If its hold has returned 10,
+        # they are numbered 8, 9 and 10. The first is not above what was read, so nothing commits.
         for write in self._firsts:
             if (item := write.item) in space.replaced:
                 read, first, *_ = space.states_of(item)

@@ -94,7 +94,7 @@ def update(
     """The receipt of the write, or of the read when nothing is written. ``renew`` says whether the
     write sets a new expiry, or keeps the old one. With None, the write sets a new expiry only if
     the call or the bucket has a ``ttl``."""
-    refuse_single_use("update", change)
+    refuse_single_use("update", change)  # it may run again, so it must not use up an iterator
     if type(default) not in PLAIN:
         refuse_lost_class(default, options.scope.serializer)
     now = options.scope.clock.monotonic
@@ -143,6 +143,7 @@ def _attempt(
         if is_shed(error):
             return error
         raise
+    # The function may change its argument, so it gets a copy of a mutable default.
     old_value = entry.value if entry.exists else changeable(default, scope.serializer)
     if unknown:
         # If the resolver has chosen one sibling, the unknown fields of that sibling win.
@@ -150,6 +151,8 @@ def _attempt(
     # The value is encoded before the function runs, to detect later whether the function has
     # changed it in place. ``PLAIN`` types are immutable.
     before = None if type(old_value) in PLAIN else encoded(old_value, scope.serializer)
+    # A sentinel default is not copied. If the function changes it, ``apply`` restores the sentinel,
+    # and returns a changed copy as ``old_value``.
     old_value, value = update_functions.apply(change, old_value, default)
     if iscoroutine(value):
         value.close()
@@ -200,6 +203,7 @@ def versions_of(scope: Scope, key: Key) -> Call[tuple[list[Version], bytes]]:
 
 
 def _sealed_get(scope: Scope, key: Key) -> Call[m.GetDone]:
+    """Read a key with its *seal*, the checksum that makes its context valid for a later put."""
     names = [scope.name(key)]
     reply = yield m.GetRequest(
         id=0, version=0, budget_ms=scope.budget_ms, level=scope.level, sealed=True, names=names
@@ -222,6 +226,7 @@ def revision(options: Writing, key: Key, value: Any, token: bytes) -> Call[Any]:
     typed = scope.serializer
     if not may_lack_fields(typed) or token in (b"", NOTHING_SEEN):
         return value
+    # If the read that returned this context was recent, its stored values may still be at hand.
     if (stored := typed.recent.get((scope.name(key), token))) is None:
         try:
             versions, _ = yield from versions_of(scope, key)

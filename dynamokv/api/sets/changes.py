@@ -189,6 +189,7 @@ class SetChange:
             if timeout is not None:
                 raise errors.UsageError(_TOO_SLOW)
             self._options = self._options._replace(budget_ms=CHANGE_MS_MAX)
+        # In a rolling upgrade, an item may be stored without a detail such as its time zone.
         self._added = encode_items(added, scope.serializer, scope.catalogs.is_upgrading)
         # Checked like added items, or ``discard(key, generator)`` would silently remove nothing.
         self._removed = (
@@ -212,6 +213,7 @@ class SetChange:
             self._has_ended = True
         if (self._was_shared or self._retries) and isinstance(error, errors.DynamoKVError):
             detail = f"the change is part of a write that may take effect; its call ended: {error}"
+            # Before the detail come the replies needed, the replies got, and the failed replicas.
             if isinstance(error, errors.ClosedError):
                 raise errors.ClosedDuringWrite(1, 0, (), detail) from error
             if not isinstance(error, errors.Indeterminate):
@@ -356,6 +358,7 @@ class SetChange:
         """Build the put for this change, and include as many of the ``others`` as possible. If the
         set would become too large, try again with half as many changes.
         """
+        # A delete (``_removed`` is None) has to succeed even if the set cannot be decoded.
         record = read.record if self._removed is not None else stored.without_malformed(read.record)
         found = _set_to_change(self._scope, record)
         context = read.context

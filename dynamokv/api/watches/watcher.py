@@ -114,6 +114,7 @@ class Watcher(abc.ABC):
         self._key = key
         self._name = scope.name(key)
         self._now = scope.clock.monotonic
+        # For how many seconds after a confirmation a timeout may still mean "no change".
         self._silence_max = SILENT_SECONDS + scope.budget_ms / 1000
         self._keys: WatchedKeys | None = None  # the process's watches; None unless this one listens
         self._latest: tuple[bytes, bytes] | None = None  # the last reported record, and its seal
@@ -290,7 +291,8 @@ class KeyWatcher(Watcher):
         if not isinstance(entry, Entry) or entry._name != name:
             raise UsageError(not_an_entry(entry, Entry))
         values = len(entry.values) if entry.exists else 0
-        is_watched = not entry.receipt.needed  # the entry is from a watch, and not from a read
+        # A read needs at least one reply. ``_state`` gives the entries of a watch ``needed=0``.
+        is_watched = not entry.receipt.needed
         return StateMark(values, context=context_in(entry.context), is_agreed=is_watched)
 
     def _state(self, record: bytes, seal: bytes) -> Call[WatchedState]:

@@ -167,6 +167,7 @@ class TableStore:
         self._refresh_cached(memtable)
         with self.lock:
             added = self.folder.adopt(tag, built)
+            # The same edit heals the lost keys that this memtable has written again.
             edit = replace(
                 heal_written(self.view.tree, memtable),
                 added=tuple((0, meta) for meta in added),

@@ -150,10 +150,12 @@ class AntiEntropyScheduler(Mechanism):
 
     Attributes:
         calls: sends the requests of the sessions, and passes each answer or timeout to
-            ``_on_outcome``.
+            ``_on_outcome``. Before that, ``require`` loads the rows that the answer needs.
         sessions: exchanges in progress, by peer and partition.
         rounds: the periodic comparisons.
         responder: answers the exchanges that other members start.
+        handlers, gated, events: what the node calls for each type of message or event. A ``gated``
+            request is served only if its sender agrees with this node on who owns the data.
     """
 
     def __init__(

@@ -188,6 +188,7 @@ class Lender:
         in_all = sum(len(it.keys) for it in self._loans.running.values())
         room = min(LENT_MAX - in_all, limits.LOAN_KEYS_MAX - len(loan.keys))
         size = 0
+        # Records have the times of the hybrid logical clock, which may be ahead of the wall clock.
         wall_ms = max(state.clock.wall_ms(), wall_ms_of(state.hybrid.last))
         for name, span_ms in zip(request.wanted, request.spans_ms, strict=True):
             key = state.ring.locate(name)[0]
@@ -196,12 +197,12 @@ class Lender:
                 continue
             if key in state.reader.staged:
                 continue  # this write has made its recalls already
-            record = copies.durable(key)  # empty if there is none, and ``None`` if it is cold
+            record = copies.durable(key)  # empty if there is none, and ``None`` if not in memory
             # Too large, or written while the borrower was reading it, and so likely to change.
             if record and (len(record) > COPY_BYTES_MAX or _written_ms(record) > wall_ms - span_ms):
                 continue
-            # The record may not be in memory although the read table has its copy. In that case,
-            # check the size of the copy.
+            # The cache for local reads may have a copy although the record is not in memory. In
+            # that case, check the size of the copy.
             if (copy := copies.get(name)) is not None and (record or len(copy) <= COPY_BYTES_MAX):
                 self._loans.lend(loan, key)
                 lent[name] = copy
