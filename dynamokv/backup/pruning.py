@@ -90,6 +90,8 @@ def _surplus(
 
 
 def _is_good(catalog: Catalog, manifest: BackupManifest) -> bool:
+    """Whether a backup has all its files, none of which was found damaged, and has a snapshot.
+    ``consistent`` is None if the manifest does not say, and that counts as a snapshot."""
     has_files = manifest.sizes.items() <= catalog.sizes.items()
     return manifest.consistent is not False and has_files and not catalog.has_unsound(manifest)
 
@@ -109,7 +111,7 @@ def _delete_all_but(
     for name in (*manifests, *others):
         if name not in withheld and folder_of(name) not in running:
             with suppress(Archived):  # It cannot be read, so it may be another program's file.
-                if name in named or catalog.is_own(name):
+                if name in named or catalog.is_own(name):  # ``is_own`` reads the magic bytes
                     catalog.target.delete(name)
     if withheld and unknown in catalog.unreadable:
         raise AccessDenied(

@@ -47,8 +47,8 @@ def count_in(name: bytes, record: bytes, wall_ms: int) -> Count | None:
 
 
 def imported(count: Any, expires_ms: int) -> bytes:
-    """Build the record of an imported counter. Raises ``ValueError`` if
-    the count is not an integer, or is too large."""
+    """Build the record of an imported counter. Raises ``ValueError`` if the count is not an
+    integer, or is too large."""
     if type(count) is not int:
         raise ValueError(f"the value of a counter must be an integer, not {reprlib.repr(count)}")
     if count.bit_length() > COUNT_BITS:
@@ -74,7 +74,8 @@ class CounterWrites:
         wall_ms = self._store.clock.wall_ms()
         effects = {}
         for name, count in saved.items():
-            held = CounterParts.of(ring_records[name][0]).count(wall_ms)
+            record = ring_records[name][0]  # the pair also has a checksum, for writing it back
+            held = CounterParts.of(record).count(wall_ms)
             if self._overwrite or name in own or not held:
                 is_same = held == count
                 effects[name] = effect_of(is_held=bool(held), is_saved=bool(count), is_same=is_same)

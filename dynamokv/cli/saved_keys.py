@@ -71,7 +71,7 @@ def _read(
     saved = SavedRing(reader, serializer)
     if not arguments.ordinary:
         return _bucket_in(saved, arguments).get(key, absent)
-    scope = bucket_scope(reader.scope, bucket := fsencode(arguments.bucket), False)
+    scope = bucket_scope(reader.scope, bucket := fsencode(arguments.bucket), atomic=False)
     if arguments.ordered is not None:
         scope = scope.ordered(arguments.ordered)
     record = reader.record_of(scope.name(key))
@@ -112,6 +112,8 @@ def _partition_keys(
     reader: BackupReader, arguments: argparse.Namespace, prefix: bytes
 ) -> Iterator[bytes]:
     scope = bucket_scope(reader.scope, fsencode(arguments.bucket), arguments.atomic)
+    # ``is_shown`` says whether a get would find a value. With ``keep_all``, any live sibling
+    # counts, even if the latest one is a delete.
     scope = scope._replace(resolver=keep_all)
     rows = reader.stored((scope.prefix + ITEMS + prefix,))
     names = (name for name, record in rows if is_shown(scope, record))

@@ -15,6 +15,9 @@ of three *parts*, whose bytes are in ``docs/formats/counters.md``:
 For example, a reset replaces a's share of 100, while a raises that share to 105. The merge has the
 share of 105 and the offset of 100, so the count is 5.
 
+Times whose names do not end in ``_ms`` are *hybrid times*: milliseconds since 1970, shifted left by
+``COUNTER_BITS``, with a logical counter in the low bits. ``time_at`` converts from milliseconds.
+
 Rules:
     - Of several bases, only the base with the latest cut counts, because two owners may fold at
       once.

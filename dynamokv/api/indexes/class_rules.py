@@ -46,6 +46,9 @@ _NEW_FIELD: Final = (
 class ClassRules:
     """The checks for one bucket object. ``reading`` is None if it has no class.
 
+    ``entries`` describes the index. ``entries.items`` decodes a value with the bucket's class, and
+    ``entries.misfit`` begins an error text: "INDEX does not suit the bucket NAME with type=CLASS".
+
     Attributes:
         lost: the paths of the lost fields.
         renamed: for the path of each renamed field, whether a serializer may still store the field
@@ -58,6 +61,7 @@ class ClassRules:
     ) -> None:
         self._entries = entries
         self._reading = reading
+        # The field names of the recorded class; for a union, one list for each of its members.
         self._members = record.members
         self._has_serializer = bool(reading and reading.has_serializer)
         own = reading.kinds if reading else {}
@@ -82,6 +86,8 @@ class ClassRules:
                 f"{' or '.join(kinds[path])}: {_NEW_FIELD}"
             )
         renamed = [path for path, has_serializer in self.renamed.items() if not has_serializer]
+        # ``lacking`` has the paths that the class never stores. ``unsorted`` has those that it
+        # stores as a text which sorts differently from the value.
         never_had = {*reading.lacking} - {*self.lost}  # the recorded class lacks them too
         if renamed or reading.unsorted or never_had:
             return misfit_of(entries, reading) or self._no_longer_stored(renamed[0])

@@ -72,9 +72,11 @@ class FunctionTrial:
         may raise to end this call's part of the pass."""
         typed = self._entries.items.serializer
         if type(typed) is TypedSerializer and self._stored.is_complete and not self.problem:
-            name = whole_fingerprint(typed.value_type.schema)
+            fingerprint = whole_fingerprint(typed.value_type.schema)
+            # An ``IndexReader`` holds the progress of a pass. This one has read no item yet, and
+            # lists no types of fields, because the index is by a function.
             proof = ClassProof(
-                self._entries, self._stored, name, IndexReader({}, self._stored.created)
+                self._entries, self._stored, fingerprint, IndexReader({}, self._stored.created)
             )
             with suppress(_Differs):
                 yield from proof.pass_items(self._session, partial(self._compare, listed={}), pace)
@@ -124,6 +126,8 @@ class FunctionTrial:
             return False
         if own:
             return not all(entries.points_at(space[it].content, item) for it in own)
+        # The function gives the item no entry, so none may point at it. But an entry expires a
+        # little later than its item, so one that is about to expire is no fault.
         if listed is None or entries.may_have_outlived_item(space[listed]):
             return False
         return entries.points_at(space[listed].content, item)

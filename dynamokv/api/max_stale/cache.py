@@ -138,6 +138,7 @@ class LocalCopies:
         copy = self._copies.get(name)
         if copy is None:
             return None
+        # At a regional or sloppy level, it depends on the ring's regions whether a copy may answer.
         if scope.level in calls.RING_DEPENDENT_LEVELS and not session.reads_locally_at(scope.level):
             return None  # the copy was made at another level, or before the ring had regions
         copy.used = now = self._now()

@@ -48,14 +48,15 @@ def refuse_second_store(config: NodeConfig) -> None:
     server = detect(config.server)
     if server.role is not Role.SERVER:
         return
+    # ``observe`` looks for the server's master process, whose id ``shared_process_id`` then returns
+    # in a worker. It finds no master for mod_wsgi, but all its processes are children of Apache.
     server.observe()
-    # ``observe`` finds no master for mod_wsgi, but all its processes are children of Apache.
     master = os.getppid() if server.name == "mod_wsgi" else server.shared_process_id()
     if master is None:
         return
     try:
         if not _locks:
-            path = folder_of_user(IN_MEMORY) / "alone"
+            path = folder_of_user(IN_MEMORY) / "alone"  # as a rule /dev/shm/dynamokv-UID/alone
             _locks.append(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
     except OSError, ConfigError:
         return  # the member itself needs no file

@@ -52,7 +52,8 @@ async def rejoin(lost: MemberRuntime, config: NodeConfig, timeout: float) -> Mem
     # Without ``expect_members``, it cannot found a ring of its own by mistake. The setting
     # ``replace`` names a lost member whose place to take, which is only for the first start.
     config = replace(config, seeds=seeds, expect_members=None, replace=None)
-    # The application's calls wait meanwhile, and are then passed to the new member.
+    # The application's calls wait meanwhile, and are then passed to the new member. That includes
+    # the calls in ``retries`` that the old member could not serve, and was going to repeat.
     with closing(lost.calls.hold(lost.core.pending.retries)) as held:
         await _close(lost)
         successor = await _open(config, timeout, lost.hooks)

@@ -68,7 +68,7 @@ class AtomicReadsOp(AtomicBatchOp):
         """Read this member's copies, and ask the other owners to confirm them."""
         for key in dict.fromkeys(self.keys):
             if self._cut_before(state, key):
-                break
+                break  # The answer is full, so the reads from this key on were dropped.
             if found := may_be_decided(state, key):
                 self.ballots[key], self.records[key], self.registers[key] = found
                 self.stored_bytes += len(self.records[key])

@@ -75,7 +75,7 @@ class OwnershipHandoff(BackgroundTask):
     """
 
     name = "handoff"
-    retry_seconds = (RETRY_SECONDS, RETRY_SECONDS)
+    retry_seconds = (RETRY_SECONDS, RETRY_SECONDS)  # the first and the longest pause
 
     def __init__(self, state: NodeState, custody: Custody, on_released: Callable[[], None]) -> None:
         super().__init__(state)

@@ -8,7 +8,7 @@ Scanning a whole partition for a few dead rows would be wasteful. So each partit
 index*, which says where rows will become dead. The index *lists* some rows by their keys, and knows
 the others only by a *span*, a range of keys. A sweep first scans the spans that may have dead rows,
 and then reads the listed rows one by one. A row is read and deleted in the same step, so no write
-can come in between and be lost.
+can come in between and be lost. Only a record's *head* is needed: its metadata, without the values.
 """
 
 from __future__ import annotations

@@ -63,7 +63,8 @@ class LocalReads:
         self._run = run
         self._holder = holder
         self._borrower = borrower
-        self._running = gate.ends if gate else {}  # empty without a lease or a loan
+        # When each running lease or loan ends. The gate keeps this dict up to date.
+        self._running = gate.ends if gate else {}
         self.requests = READS if holder else frozenset()
         self.own_reads = self.reads_for_others = 0
         self.misses = dict.fromkeys(MISS_CAUSES, 0)
@@ -158,7 +159,7 @@ class LocalReads:
     def _on_drop(self, peer: bytes, message: DropCopies) -> list[Effect]:
         """Drop the named copies, and confirm that once the borrowers have dropped them too."""
         loans = self._copies.loans
-        done = list[Effect]([Send(peer, CopiesDropped(message.id))])
+        confirmation = list[Effect]([Send(peer, CopiesDropped(message.id))])
         # A message without keys is for all copies.
         if message.keys:
             # A copy stays if this member has stored the very record that the digest names.
@@ -167,8 +168,9 @@ class LocalReads:
             self._copies.clear()
         # Dropping a lent copy has begun its recall. Answer only when that has ended.
         if recalls := loans.recalls_of_keys(message.keys):
-            return loans.after(recalls, then=done.copy) + self._excuse(peer, message.id)
-        return done
+            # ``then`` is a function that returns the effects, here the method ``list.copy``.
+            return loans.after(recalls, then=confirmation.copy) + self._excuse(peer, message.id)
+        return confirmation
 
     def _on_settled(self, _: bytes, message: WritesSettled) -> list[Effect]:
         if message.run == self._run:  # not meant for an earlier start
