@@ -2,7 +2,8 @@
 
 ``RingWrites`` passes each batch to ``AtomicWrites.write``, and calls ``finish`` after the last one.
 A method that returns a ``Call`` is a generator, which yields requests and is sent their replies.
-``Pacer.run`` drives it, and starts it anew if the ring is unavailable.
+``Pacer.run`` drives it, and starts it anew if the ring is unavailable. An item that an index does
+not accept in the end is passed to ``RingIndexes.refuse``, which notes that it is left out.
 
 Rules:
     - A key is written as any application writes it, so its indexes are kept up to date. If the
@@ -80,6 +81,7 @@ class _AtomicBatch:
     Attributes:
         rows: the saved records, by storage name. A record without a value deletes its key.
         replaced: the keys that are written even if the ring has them.
+        effects: what the restore does to each key. A key that it skips is not listed.
         violations: for each key that a unique index has refused, the error.
         largest: the size of the largest value that the ring has for any of these keys.
     """
@@ -120,7 +122,7 @@ class AtomicWrites:
         if self._forecast:
             self._forecast.load_indexes({split_name(it)[0] for it in rows})
         else:
-            self._indexes.note_items(rows)
+            self._indexes.note_items(rows)  # first rebuilds those that have lost entries
         self._write_batch(batch)
         if self._blocked is not None:
             self._blocked.discard(rows)  # an import may repeat a key

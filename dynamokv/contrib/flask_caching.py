@@ -70,7 +70,7 @@ class DynamoKVCache(cachelib.DynamoKVCache, BaseCache):
     def _is_twin(self, other: object) -> bool:
         """Whether ``other`` is the cache of another instance of the same application. Tests often
         call an application factory again while an earlier instance still lives. Both instances are
-        meant to have the same cache."""
+        meant to have the same cache, so ``clear`` of the base class may empty it for both."""
         ours, theirs = self.application, _application_of(other)
         if ours is None or theirs is None:
             return False

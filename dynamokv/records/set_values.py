@@ -22,7 +22,8 @@ SET_HEADER: Final = bytes.fromhex("db5e7c41d2a9306b03")
 SHAPE, SMALL_SHAPE = slice(2, 6), b"\0\1\0\x09"
 """``record[SHAPE] <= SMALL_SHAPE`` says that a record has one version and at most 9 actors. Its
 first ``ROW_HEAD_BYTES`` then include the header of a set. Every put makes this test, so callers use
-the expression in place of a function, to save a call."""
+the expression in place of a function, to save a call. The four bytes are two big-endian counts: of
+the versions, and of the actors."""
 
 _NEW_ADD: Final = re.compile(rb"\x84\x48.{8}\x40\x00", re.DOTALL)
 """A stored set has an *add* for each time that an item was added. This pattern matches the CBOR at

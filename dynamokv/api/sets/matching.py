@@ -35,13 +35,16 @@ def forms_of(
         SerializationError: a stored item was made by another serializer.
     """
     known = {data: item for item, data in wanted.items()}
-    unknown = stored
+    to_decode = stored
     if serializer is CBOR:
+        # A wanted 1.0 or True equals a stored 1, which is not decoded. So look for its bytes too.
         numbers: list[Any] = [it for it in wanted if type(it) is not int and isinstance(it, Number)]
         known |= {encode_value(int(it), CBOR): it for it in numbers if _is_integer(it)}
-        unknown = _without_single_forms(stored)
-    values = decode_values(unknown, serializer)
-    known |= compress(zip(unknown, values, strict=True), map(wanted.__contains__, values))
+        to_decode = _without_single_forms(stored)
+    values = decode_values(to_decode, serializer)
+    decoded_pairs = zip(to_decode, values, strict=True)
+    is_wanted = map(wanted.__contains__, values)
+    known |= compress(decoded_pairs, is_wanted)
     return {data: known[data] for data in filter(known.__contains__, stored)}
 
 

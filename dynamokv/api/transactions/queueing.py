@@ -90,7 +90,8 @@ class TransactionTurn:
 
     @property
     def is_behind(self) -> bool:
-        """Whether this transaction has to call ``wait`` before it goes on."""
+        """Whether this transaction has to call ``wait`` before it goes on: a caller is ahead of it,
+        or the queue has refused it because too many tasks wait, for which ``wait`` raises."""
         return self._turn is not None and (self._turn.is_refused or self._turn.ahead is not None)
 
     @property

@@ -130,7 +130,7 @@ class CounterWrite:
     Args:
         tick: returns a new hybrid time above the given one.
         horizon: the partition's horizon, or 0 if there is none, as at a member that only stands in
-        for the owners.
+            for the owners.
     """
 
     def __init__(

@@ -87,7 +87,7 @@ def _stores() -> set[str]:
 
 
 def _locks() -> set[int]:
-    """The locks of shared members."""
+    """The descriptors of the file locks by which the processes of a host share one member."""
     locks = sys.modules.get("dynamokv.runtime.shared.file_locks")  # as above
     return getattr(locks, "descriptors", None) or set()
 
@@ -96,7 +96,7 @@ def _is_of_a_transport(
     descriptor: int, listening: set[SocketAddress], connected: set[SocketAddress]
 ) -> bool:
     """Whether a socket listens at one of these addresses, was accepted there, or is connected to a
-    peer."""
+    peer. A Unix socket counts if either end has one of this process's paths, ``local_sockets``."""
     with _borrowed(descriptor) as socket:
         if socket.family == _socket.AF_UNIX:
             return socket.getsockname() in local_sockets or socket.getpeername() in local_sockets

@@ -164,6 +164,7 @@ class ConnectionState:
 
     def refusal(self) -> Unavailable:
         """The error for a call that comes before the member can serve."""
+        # The arguments of a ``QuorumError``: 1 answer was needed, 0 came, and no replica failed.
         if self.life is Life.FAILED:
             return StillJoining(1, 0, (), f"this member could not join: {self.error}")
         text = "this member is still joining its ring: retry later, or see status() for the reason"

@@ -7,7 +7,7 @@ its invalid keys (Katsarakis and others, ASPLOS 2020).
 
 The holder asks ``key in settled`` before each local read. Comparisons of Merkle trees with the
 other owners report to ``on_compared``. The holder enters the exceptions itself, in ``unsettled``,
-``missed`` and ``was_cached``, as writes are staged or missed.
+``missed`` and ``was_cached``, as writes are missed, or are *staged* (on their way to the disk).
 
 Rules:
     - A branch is *current* if it was found equal to the same branch at each other owner, and the
