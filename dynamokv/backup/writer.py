@@ -158,6 +158,8 @@ class BackupWriter:
                     "one backup at a time"
                 )
         data = [[name, known[name], round(size)] for name, size in needed.items()]
+        # The table has one row for each partition, and a last row that says whether the backup is
+        # consistent.
         table = table_of(partitions, [name for name, _ in self._lists], list(needed))
         table.append(MARKS[consistent])
         manifest = BackupManifest(

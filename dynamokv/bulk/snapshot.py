@@ -128,8 +128,8 @@ class RingSnapshot:
         self._failures: dict[NodeId, str] = {}  # why a member cannot be a source
         self._sources: list[frozenset[NodeId]] = []  # by partition
         self._agreed: set[bytes] = set()  # keys whose head is the same on all sources
-        # Whether a source has reported that its gets and puts are slow. Only then does a pause
-        # follow the next read.
+        # Whether a source has reported that its gets and puts are slow. Only then does the
+        # ``Pacer`` sleep after the next read (``rests``).
         self._is_busy = False
         self._renewed = self._store.clock.monotonic()
         self._closed = threading.Event()
@@ -142,6 +142,8 @@ class RingSnapshot:
         paused = self._tell(members, SnapshotStep.PAUSE, pause_ms // 2, pause_ms)
         self._ids = {member: it.snapshot for member, it in paused.items()}
         resumed = self._tell(paused, SnapshotStep.RESUME)
+        # ``versions`` has, for each partition, the last epoch that changed its owners. The latest
+        # of these is the version of the whole ring.
         usable = {it for it in resumed if paused[it].ring_version == max(self._ring.versions)}
         self._failures |= dict.fromkeys(resumed.keys() - usable, "knows other owners")
         self._sources = self._majorities_among(usable)

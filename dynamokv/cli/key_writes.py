@@ -57,15 +57,17 @@ def put_atomic(bucket: AtomicBucket[Any], key: bytes, value: object, ttl_ms: int
     ring = Internals(bucket)
     old = _read(ring, key)
     head = head_in(old.content)  # None unless the key holds a large entry
+    # The first byte of an atomic key's content says whether the value may be evicted.
     scope = ring.scope.evicting(old.content[:1] in evictable.KINDS)
     if ttl_ms is not None:
         scope = scope._replace(ttl_ms=ttl_ms)
     try:
         ring.run(atomic_calls.write(scope, key, value, keeps_expiry=ttl_ms is None))
     except ValueTooLarge:
+        # With a custom serializer, a value cannot be stored in parts.
         if head is None or scope.serializer is not CBOR:
             raise
-        if ttl_ms is None:
+        if ttl_ms is None:  # keep the time that is left; 0 stays 0, for no expiry
             ttl_ms = old.expires_ms and max(1, old.expires_ms - ring.clock.wall_ms())
         bucket_name = scope.prefix[1:]  # without the byte for its length
         large = LargeBucket(ring.adapter_bucket(bucket_name), is_lasting=head.is_lasting)

@@ -52,7 +52,8 @@ def due_regions(record: RingRecord, up: Set[NodeId]) -> list[str]:
         for member in record.members
         if member.node_id in able and member.state is MemberState.UP and not record.may_own(member)
     )
-    # How many more regions fit under the limit on the copies of a key.
+    # How many more regions fit under the limit on the copies of a key. ``widest`` is the copies
+    # per region: ``n``, or more while some partition still has more owners in one region.
     room = limits.REPLICAS_MAX // record.widest - len(record.regions) if counts else 0
     return [name for name, count in counts.items() if count >= record.n][:room]
 
@@ -98,8 +99,9 @@ def in_each_region(
         chosen = [planned.get(partition, parts.get(name, ())) for name, planned in plans.items()]
         following = sum(chosen, ())
         is_joint = move is not None and move.phase is MovePhase.JOINT
-        # A joint move is never redirected, and another order of the same owners is no move. A plan
-        # that leads back to the present owners names them in their present order.
+        # A move is *joint* once requests need a quorum of the next owners too. It is then never
+        # redirected. Another order of the same owners is no move. A plan that leads back to the
+        # present owners names them in their present order.
         if following and set(following) != set(before) and not is_joint:
             moves[partition] = owners if set(following) == set(owners) else following
     return moves

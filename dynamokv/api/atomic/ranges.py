@@ -24,7 +24,8 @@ class AtomicRangePages(RangePages):
 
     The base class keeps what is left of the range. Its ``_list`` asks the owners for a page of keys
     and moves past it, ``_take`` cuts a page to the caller's limit, and ``over`` says that no page
-    follows.
+    follows. Its ``expiries`` says when each value of the current page expires, and is filled by
+    ``batch_get``.
     """
 
     def keys(self, session: Access) -> Call[list[Key]]:
@@ -59,7 +60,8 @@ class AtomicRangePages(RangePages):
         return self._shown((yield from self._list(wall_ms=0)).sort_keys)
 
     def _listed_with_outcomes(self, session: Access) -> Call[tuple[list[Key], dict[Key, bytes]]]:
-        """``_listed``, and the outcomes of the reads that a lease holder has sent along."""
+        """``_listed``, and the outcomes of the reads that a lease holder has sent along. It may
+        have sent them only for the first few keys."""
         session.running()
         listed = yield from self._list(wall_ms=0, with_records=True)
         keys = self._shown(listed.sort_keys)

@@ -208,7 +208,7 @@ class Follower[V = Any](BaseFollower[V], BlockingReceiver[list[Change[V]]]):
                 self._store._run(self._consumer.leave())
 
     def __iter__(self) -> Self:
-        self._consumer.forget()
+        self._consumer.forget()  # the last batch comes again, unless it was acknowledged
         return self
 
 
@@ -241,7 +241,7 @@ class AsyncFollower[V = Any](BaseFollower[V], AsyncReceiver[list[Change[V]]]):
                 await self._store._run(self._consumer.leave())
 
     def __aiter__(self) -> Self:
-        self._consumer.forget()
+        self._consumer.forget()  # as in ``Follower.__iter__``
         return self
 
     async def __aenter__(self) -> Self:

@@ -28,11 +28,13 @@ def suffix_of(moment: datetime) -> str:
     zone = moment.tzinfo
     if zone is None or type(zone) is timezone:
         return ""
+    # ``utcoffset(None)`` has a result only for a zone whose offset never changes. Such a zone needs
+    # no suffix, but a ``ZoneInfo`` keeps its name even then: ``ZoneInfo("UTC")`` gets ``[UTC]``.
     if not isinstance(zone, ZoneInfo) and zone.utcoffset(None) is not None:
         return ""
     if (name := _name_of(zone)) and _zone_called(name):
         return f"[{name}]{_FOLD if moment.fold else ''}"
-    if zone.utcoffset(None) is not None:
+    if zone.utcoffset(None) is not None:  # a ``ZoneInfo`` with a fixed offset, but no known name
         return ""
     raise ValueError(
         f"the datetime's time zone, a {type(zone).__name__}, has no name in the IANA database: "

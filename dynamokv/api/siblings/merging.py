@@ -134,13 +134,18 @@ class ValueMerger:
     def rank(self, number: Any) -> tuple[Any, ...]:
         """The sort key of a number."""
         if _is_nan(number):
-            return ()
+            return ()  # sorts before every other tuple
         # An application's decimal context may forbid comparing a Decimal with a float.
         return (Decimal.from_float(number) if isinstance(number, float) else number,)
 
     def fingerprint(self, item: Any) -> Hashable:
-        """A hashable form of an item, which is equal for items that count as the same."""
-        if type(item) in (str, bytes, int):
+        """A hashable form of an item, which is equal for items that count as the same.
+
+        An item that is compared by plain ``==`` becomes ``frozenset({item})``. Items with rules of
+        their own become tuples, so the two forms are never equal: 1 and 1.0 both give
+        ``frozenset({1})``, while ``True`` gives ``(bool, True)``.
+        """
+        if type(item) in (str, bytes, int):  # a shortcut for the most common items
             return frozenset({item})
         if isinstance(item, bool):
             return bool, item
@@ -151,7 +156,7 @@ class ValueMerger:
         if isinstance(item, Mapping):
             return dict, frozenset(map(self.fingerprint, item.items()))
         if _is_nan(item):
-            return (nan,)
+            return (nan,)  # equal to itself, because tuples compare their items by identity first
         # When clocks are set back, an hour occurs twice. Within one zone, ``==`` cannot tell the
         # two occurrences of a time apart, so compare the instants.
         if isinstance(item, datetime) and item.tzinfo is not None:

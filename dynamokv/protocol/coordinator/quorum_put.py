@@ -132,6 +132,7 @@ class QuorumPut(QuorumOperation[NodeState]):
         # The purpose tells the owners whether only reads in this region have to see the write.
         purpose = visibility.purpose_of(state.ring, self.request.level, self.owner_sets)
         if self.request.keeps_expiry and purpose is Purpose.CALL:
+            # This also asks an owner to return its record, if that has another expiry.
             purpose = Purpose.EXPIRY
         # ``_head`` is the request's id, the ring's version, and the milliseconds that are left.
         return Replicate(*self._head(state), keys, records, purpose)
@@ -162,7 +163,7 @@ class QuorumPut(QuorumOperation[NodeState]):
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """At the deadline, fail."""
         if now < self.deadline:
-            self.turn = self.deadline
+            self.turn = self.deadline  # when the timer fires next
             return []
         for owner in self.quorum.owners:
             self.quorum.fail(owner, "no answer in time")

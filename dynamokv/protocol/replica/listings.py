@@ -6,7 +6,8 @@ one that is not in memory, and is then fetched in the background. The answer nam
 the next page begins (``following``).
 
 ``serve_scan`` answers another member. The coordinator of a listing reads its own rows with
-``read_rows`` or ``read_partitions``. Only durable (*visible*) rows are shown.
+``read_rows`` or ``read_partitions``. Only durable (*visible*) rows are shown. Partitions that are
+known to have no key of the listed bucket are not read at all (``trees.with_prefix``).
 
 A listing of keys needs no values, so it reads only each record's *head*: its versions and their
 vector clock. Such a read returns a small record whole, and the first ``ROW_HEAD_BYTES`` of a large
@@ -123,7 +124,7 @@ def read_partitions(
     bytes_left = bytes_max = pages * limits.SCAN_PAGE_BYTES
     keys, found = list[bytes](), list[bytes]()
     # ``ReadBudget.page``, inlined: this loop sets the speed of listings and backups.
-    began, ends_at = state.read_budget.begin(), inf
+    began, ends_at = state.read_budget.begin(), inf  # ``inf`` until a row or partition is done
     skipped = 0
     following = b""  # the key at which the next page begins; empty until this page ends
     seconds = STEP_SECONDS * max(1, pages / 2)

@@ -50,6 +50,8 @@ _HEAD: Final = frames.head(frames.NO_TAG, frames.NO_SENDER)
 _NO_SIGPIPE: Final[int] = getattr(socket, "MSG_NOSIGNAL", 0)
 """An application may have restored the default action of ``SIGPIPE``, which ends the process."""
 
+# The C library's functions, called without releasing the GIL. Each is None where that is not
+# possible, and Python's own calls are used instead.
 _send: Final = gil.c_function("send", "ssize_t", "int", "char_p", "size_t", "int")
 _recv: Final = gil.c_function("recv", "ssize_t", "int", "void_p", "size_t", "int")
 _PEEK: Final = int(socket.MSG_PEEK)
@@ -109,6 +111,7 @@ class UnixStream:
     def send_rest(self) -> bool:
         """Continue to send. Returns whether the message is complete."""
         count = self._write(bytes(self._unsent[:BUFFER_BYTES]))
+        # Even an empty slice would keep the whole message in memory, so replace it.
         self._unsent = self._unsent[count:] or memoryview(b"")
         return not self._unsent
 

@@ -117,6 +117,9 @@ class LSMEngine:
             writes are unknown. A last write that a crash interrupted does not count as damage. Nor
             does a damaged table, whose lost keys are known (``quarantined``).
         set_aside: damaged files that recovery renamed, now or at an earlier start.
+        bytes_cut, files_damaged: how many bytes recovery truncated from the end of the log, and how
+            many files it found damaged or missing.
+        opened_at: the log's sequence number when the store was opened.
 
     Raises:
         DataDirLocked: another engine is using the directory.
@@ -548,7 +551,9 @@ class LSMEngine:
         view = self.store.view
         healed = within(view.lost, ranges)
         for lost in healed:
-            if not lost.mixed:  # a mixed range has readable keys too, which must stay
+            # A ``mixed`` range also has keys that are not lost, and must stay. They are in it
+            # because the number of lost ranges is limited.
+            if not lost.mixed:
                 # What the tables still hold in this range is older than the lost rows.
                 written = {key for key, _ in view.memory_rows(lost.start, lost.end)}
                 rows = scan_view(view, lost.start, lost.end, self._on_damage, LargeValues.HEADS)

@@ -53,6 +53,7 @@ def region_healths(state: NodeState) -> list[RegionHealth]:
     if record is None or not record.regions:
         return []
     living = [member for member in record.members if member.state is not MemberState.LOST]
+    # A member is ``displaced`` if some other process answers at its address.
     up = state.member_ids_up() - state.peers.displaced
     found = []
     for name in dict.fromkeys([*record.regions, *record.region_of.values()]):
