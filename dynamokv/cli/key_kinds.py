@@ -179,6 +179,7 @@ class KeyKinds:
         bucket = Internals(self._handle(kind))
         if kind is KindOption.ATOMIC:
             return bucket.run(exists(bucket.scope, self._key))
+        # Whether ``get`` would return a value: the record may be deleted or expired.
         return is_shown(bucket.scope, record_of(bucket, self._key))
 
     def _other_keys(self) -> Iterator[str]:

@@ -1,7 +1,9 @@
 """A consumer of a feed: all that a follower does, except the waiting between two polls.
 
-A feed has several queues, which its followers share. A poll asks the ``Roster`` which queues are
-this follower's, lets a ``QueueReader`` read each, and merges their changes into one batch.
+A feed has several queues, which its followers share. A queue holds *records*, each with changes of
+one transaction. A poll asks the ``Roster``, the list of followers, which queues are this
+follower's, lets a ``QueueReader`` read each, and merges their changes into one batch.
+
 A reader chooses its part of the batch in ``read``, checks in ``confirm`` that no other follower has
 taken its queue meanwhile, and hands the changes out in ``deliver``. They stay in its ``taken``
 until they are acknowledged. Setting its ``is_behind`` makes it list its queue at the next ``read``.
@@ -135,6 +137,7 @@ class FeedConsumer:
 
         def read(reader: QueueReader) -> Call[bool]:
             try:
+                # A reader takes no queue away from a follower whose lease still runs (``live``).
                 return (yield from reader.read(roster.live))
             except (errors.QuorumError, errors.Overloaded) as error:
                 failures.append(error)
@@ -165,6 +168,7 @@ class FeedConsumer:
         if self.is_open:
             with suppress(errors.DynamoKVError):
                 yield from self.roster.leave()
+                # Delete the records that were acknowledged earlier.
                 yield from together([it.tidy() for it in self._readers])
 
     def _rebalance(self) -> Call[None]:
@@ -184,7 +188,7 @@ class FeedConsumer:
         if feed and feed.state == "ready" and feed.id > catalogs.fence_of(self._scope):
             catalog = yield from load_repaired(self._scope)  # writers may have ignored the feed
             feed = catalog.feed(self.name)
-        if feed is None or not feed.is_kept:
+        if feed is None or not feed.is_kept:  # writers add no changes to it
             raise self._missing(catalog, feed)
         is_first = self.feed_id is None and not catalog.may_have_had_feed(self.name)
         if self.feed_id != feed.id and not is_first:

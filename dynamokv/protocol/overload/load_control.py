@@ -73,6 +73,7 @@ class LoadControl:
             # hedging budget is left, shorten the delay to ``outlier`` seconds, a multiple of the
             # usual answer time.
             delay = self.hedging.early(answer_times.reads.outlier, delay)
+        # ``patience`` adds time for round trips to the farthest of the asked replicas.
         return self.round_trips.patience(delay, asked) if self.round_trips.distances else delay
 
     def figures(self) -> dict[str, int | float]:

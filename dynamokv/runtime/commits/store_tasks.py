@@ -6,7 +6,8 @@ function in ``handlers``. Each needs a call of the storage engine that may wait 
 leaves that call to the *commit queue*, which also writes the member's batches:
 
 ``add_task``   runs a call that changes the store, between two batches of writes.
-``run_aside``  runs any other call beside the writes.
+``run_aside``  runs any other call beside the writes. Its second argument then makes the event that
+               goes back to the core.
 
 Both report an exception as an error text, which is empty after a success.
 

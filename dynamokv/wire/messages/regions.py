@@ -3,6 +3,9 @@
 A write crosses to another region only once, as a *relay*: one owner there stores it, and passes it
 on to the other owners in that region. Each of these owners sends its answer directly to the
 coordinator.
+
+A relay keeps the ``id``, the ``version`` (of the coordinator's topology) and the ``budget_ms`` of
+its write. A ``Parallel`` list has one item for each item of the last plain list before it.
 """
 
 from __future__ import annotations

@@ -5,6 +5,10 @@ calls, but owns no *connection* (a running member or client). It asks its *polic
 connection for each call, which blocks until the connection is open. The session then passes the
 call on. Methods that must not open anything test ``opened`` first, or look at the policy's
 ``current`` connection.
+
+Three reads send no request. ``read_here`` reads this process's own replica. ``copy_of`` returns a
+record in local memory that a read lease proves current, and ``copy_for_view`` does so for any
+thread or task.
 """
 
 from __future__ import annotations
@@ -75,6 +79,7 @@ class LazySession(Access):
 
     @property
     def joining(self) -> ConnectionState | None:
+        """The state of an opening in the background that is under way or has failed; else None."""
         return self.policy.choose().joining if self.opened else None
 
     @property
@@ -118,9 +123,11 @@ class LazySession(Access):
         return before_sending(messages, self.policy.choose).call_all(messages)
 
     def view[T](self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function with the runtime on its loop, for a report such as ``status``."""
         return self.policy.choose().view(function, *arguments)
 
     def view_join[T](self, function: Callable[..., T], *arguments: Any) -> T | None:
+        """Like ``view``, but the function gets ``joining``. Returns None if that is None."""
         return self.policy.choose().view_join(function, *arguments)
 
     def run[T](self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:

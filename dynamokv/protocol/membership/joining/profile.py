@@ -41,8 +41,9 @@ _TRACES: Final = (
     (b"", row_keys.END_OF_DATA),
     (row_keys.HORIZONS, row_keys.WATERMARK_ROW),
 )
-"""The key ranges in which a write leaves a trace: all data rows, and the horizons, which remain
-when a deleted row is collected. A third trace, a hint, is looked for in the hint store."""
+"""The key ranges in which a write leaves a trace: all data rows, and the *horizons*. A
+partition's horizon is the time below which its tombstones may be collected, and remains when they
+are gone. A third trace, a hint, is looked for in the hint store."""
 
 
 class Profile:
@@ -127,13 +128,16 @@ class Profile:
         """Whether anything was ever written to this store."""
         reader = self.state.reader
         trees = self.state.trees
+        # Ask the Merkle trees for their row counts first: a scan would sort all keys of the
+        # memtable.
         if any(map(trees.rows, trees.by_partition)):
-            return True  # a scan would sort all keys of the memtable
+            return True
         try:
             # ``attempt`` raises ``WouldBlock`` instead of waiting for the disk.
             has_rows = (reader.working_set.attempt(any, reader.scan(*rows)) for rows in _TRACES)
             return any(has_rows) or not self.state.hints.is_empty
-        except StorageError, WouldBlock:  # the ranges reach the disk only after a write
+        except StorageError, WouldBlock:
+            # The scan needed the disk, which has rows in these ranges only after a write.
             return True
 
     def of_other_ring(self, address: str, cluster: str) -> Introduction:

@@ -99,7 +99,7 @@ class RoomGuard(Mechanism):
         # The partitions that this member owns, or takes back after it has stepped aside.
         self._owned = frozenset[int]()
         # The partitions whose rows fill its store: it owns them, has copied them, or has yet to
-        # delete them.
+        # delete them. This has nothing to do with copies that are held back.
         self._held = frozenset[int]()
         self._stopped = frozenset[int]()
         self._has_held_back = False  # since the last upkeep
