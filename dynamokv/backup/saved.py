@@ -89,7 +89,7 @@ class SavedBucket:
         return self.keys()
 
     def _is_listed(self, record: bytes) -> bool:
-        if self._decode is _set:
+        if self._decode is _set:  # a set is listed if any of its additions is not removed
             return bool(set_in(record, self._scope.clock.wall_ms()).state.adds)
         return calls.is_shown(self._scope, record)
 
@@ -114,6 +114,7 @@ class SavedRing(SavedBucket):
         self, name: Key, *, resolver: ResolverName | Resolver | None = None, type: object = None
     ) -> SavedBucket:
         """An ordinary bucket. ``resolver`` and ``type`` are those of ``kv.bucket``."""
+        # Here and below, None inherits a setting such as the ttl, and False is for ``evict``.
         scope = self._scope.within(name, resolver, None, None, None)
         return SavedBucket(self._reader, scope.for_values(False, type), _ordinary)
 
@@ -178,8 +179,8 @@ def _joined(reader: BackupReader, head: Head) -> bytes:
     """The content that a large entry would have as one key; empty if it lacks a part.
 
     A *large entry* is a cache value over 1 MiB. Its own key holds only the ``head``, whose token is
-    in the names of the keys with the parts. ``VALUE`` is the byte with which the content of an
-    atomic key begins if it is an encoded value.
+    in the names of the keys with the parts. Those names begin with ``PARTS``. ``VALUE`` is the byte
+    with which the content of an atomic key begins if it is an encoded value.
     """
     names = [PARTS + it.encode() for it in part_names(head.token, head.parts)]
     stem = names[0].removesuffix(b"0")  # The names of the parts differ only in their last number.

@@ -9,6 +9,7 @@ Rules:
     - The ending of a file's name gives its format. A final ``.gz`` is skipped, so ``a.csv.gz`` is
       CSV. A file with an unknown ending is imported as ``json``, which includes JSON Lines.
     - An option that does not apply to the source is refused, not ignored.
+    - The file name ``STANDARD``, which is ``-`` and the default, means standard input or output.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ FIRST_CHARACTERS_MAX: Final = 1000
 """An import prints its first item, cut to this many characters, because an item may be a megabyte
 long."""
 
-_OF_TABLES: Final = (
+_TABLE_OPTIONS: Final = (
     "key_column",
     "sort_column",
     "expires_column",
@@ -283,7 +284,7 @@ def _add_table(parser: argparse.ArgumentParser) -> None:
 
 def import_(arguments: argparse.Namespace) -> int:
     _check_redis_arguments(arguments, "import")
-    table = {name: it for name in _OF_TABLES if (it := getattr(arguments, name)) is not None}
+    table = {name: it for name in _TABLE_OPTIONS if (it := getattr(arguments, name)) is not None}
     if is_redis_url(arguments.file) and (table or arguments.dry_run):
         option = next(iter(table), "dry_run").replace("_", "-")
         raise UsageError(f"--{option} applies to a file, not to a Redis server")

@@ -216,7 +216,7 @@ class SessionStore:
         # Read the ordinary key first. The tombstone is written before that key is deleted, so a
         # reader that finds the key gone also finds the tombstone.
         ordinary_value = None if id.startswith(ID_PREFIX) else self._format_1.get(id)
-        atomic_entry = self._records.read(id, {"format": FORMAT})
+        atomic_entry = self._records.read(id, {"format": FORMAT})  # the default for a missing key
         stored = atomic_entry.value
         if not isinstance(stored, dict) or stored.get("format") != FORMAT:
             raise errors.SerializationError(
@@ -239,6 +239,8 @@ class SessionStore:
             since_saved = Edit(stored.get("format_1", {}), ordinary_entries)
             entries = since_saved.applied_to(stored.get("entries", {}))
             return Record(id, version, entries=entries, format_1=ordinary_entries)
+        # There is no session and no tombstone. Format 1 leaves no tombstone at a logout, so such an
+        # id counts as ``CLEARED``, after which a slow request saves nothing.
         return Record(id, ending=Ending.EMPTIED if id.startswith(ID_PREFIX) else Ending.CLEARED)
 
     def create(self, entries: Entries) -> str:

@@ -141,6 +141,7 @@ def table_rows(
         except FAULTS as error:
             raise InvalidEntry(f"{where}: {reason_of(error)}") from error
         seen.update([name])
+        # ``is_stated``: the user has chosen the kind of key, which a table can do only by --atomic.
         yield ImportedRow(name, record, is_stated=bool(defaults.get("atomic")))
 
 
@@ -152,7 +153,7 @@ def _entry(row: Any, schema: TableSchema) -> dict[str, Any]:
             "the items of --format dynamodb need a key: name the partition key with "
             f"--key-column; the row has {listed(row)}"
         )
-    entry: dict[str, Any] = {"value": Decoded(row)}
+    entry: dict[str, Any] = {"value": Decoded(row)}  # so that no part is read as a type tag
     if schema.expires:
         entry["expires"] = _expiry(schema.expires, row.get(schema.expires))
     key = _partition_key([_key_part(row, name, "--key-column") for name in schema.keys])

@@ -112,8 +112,12 @@ VERSION_COUNT, ONE_VERSION = slice(2, 4), _ONE
 """``record[VERSION_COUNT] > ONE_VERSION`` is true for a record with siblings. This expression, too,
 saves a function call."""
 
-_FEW_START = bytes((RECORD_VERSION, 0)) + _SINGLE
-_ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(SHORT_ENTRIES + 1)]
+_FEW_ACTORS_START = bytes((RECORD_VERSION, 0)) + _SINGLE
+"""The first five bytes of a record with one version and fewer than 256 actors."""
+
+_SHORT_HEADS = [
+    Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(SHORT_ENTRIES + 1)
+]
 """The head of a record with one version and a short context, by its number of actors: its start,
 context, dot, flags and length."""
 
@@ -177,7 +181,8 @@ def encode_over(
         return encode(update(KeyState((), context_of(held)), None, new))
     context = held[_CONTEXTS[held[5]]]
     dot = _ENTRY.pack(actor, time)
-    # Find the place of this actor in the sorted context, and replace or insert its entry.
+    # Find the place of this actor in the sorted context, and replace or insert its entry. An entry
+    # begins with its actor's id, and the slice is empty beyond the last entry.
     at = 0
     while b"" < (entry := context[at : at + _ENTRY_BYTES]) < actor:
         at += _ENTRY_BYTES
@@ -274,15 +279,21 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     merge.
     """
     try:
-        layout = _ONE_VALUE[record[5]]
+        layout = _SHORT_HEADS[record[5]]
         start, context, dot, flags, length = layout.unpack_from(record)
     except IndexError, struct.error:
         return 0
     time: int
     actor, time = _ENTRY.unpack(dot)
     is_malformed = flags and (flags > TOMBSTONE or length)
-    if start != _FEW_START or is_malformed or layout.size + length != len(record) or actor == own:
-        return _time_beside(record, held, own) if held and len(held) == len(record) else 0
+    if (
+        start != _FEW_ACTORS_START
+        or is_malformed
+        or layout.size + length != len(record)
+        or actor == own
+    ):
+        # It may still be one of several siblings rewritten in place, which keeps the length.
+        return _time_among_siblings(record, held, own) if held and len(held) == len(record) else 0
     if context == dot:  # The writer is the only actor.
         # An entry is an actor's id and a time. So ``actor < entry < dot`` says that the entry is of
         # this actor, and earlier than the dot.
@@ -304,7 +315,7 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     return time if is_sorted else 0
 
 
-def _time_beside(record: bytes, held: bytes, own: Actor) -> int:
+def _time_among_siblings(record: bytes, held: bytes, own: Actor) -> int:
     """``time_over`` for a record with a few siblings, of which one has a later dot than in
     ``held``. An increment of a counter makes such a record, because it rewrites only the sibling of
     its own actor."""
@@ -390,7 +401,7 @@ def live_values(record: bytes, wall_ms: int) -> list[bytes]:
 
 
 def is_passing(record: bytes) -> bool:
-    """Whether every version is a tombstone or has an expiry."""
+    """Whether the record is temporary: every version is a tombstone or has an expiry."""
     if record[2:5] == _SINGLE:
         return record[_FLAGS_AND_EXPIRY[record[5]]] != _LASTING
     if not record:  # A store may have an empty row for a deleted atomic key.

@@ -147,6 +147,7 @@ class HostNode(Node, MayBeGuest):
         return client
 
     def _actual(self) -> BlockingStore:
+        """The handle that an adapter hands out: a ``Client`` while the calls go to the seeds."""
         return self._client if self._policy.is_client() else self
 
     def _running(self) -> Runtime:
@@ -187,7 +188,7 @@ class HostPolicy(SharingPolicy):
         self._last_resort = last_resort
         self._guest_seconds = min(GUEST_SECONDS, timeout / 2)
         self._fallback = Fallback.SEEDS if config.seeds else Fallback.NONE
-        if config.shared is True and _is_alone(config):
+        if config.shared is True and _is_alone(config):  # with "attach", it never runs the member
             self._fallback = Fallback.OWN_MEMBER
         super().__init__(
             *self._policy_arguments(HostState.SERVER, partial(open_shared, config, JOIN_SECONDS))
@@ -210,7 +211,7 @@ class HostPolicy(SharingPolicy):
         make = partial(
             RingConnection,
             open_runtime,
-            "",
+            "",  # no error message for a call that comes before the connection is open
             switch_interval=self._config.switch_interval,
             hands_over=may_hand_over(self._config) and may_serve,
         )

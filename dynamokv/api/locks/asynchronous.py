@@ -42,6 +42,7 @@ class AsyncHolder(Holder):
         """A function that runs ``on_lost`` on the event loop that acquires the lock. If that loop
         has ended by then, ``on_lost`` runs on a thread."""
         loop = running_loop()
+        # A *foreign* loop runs on another thread than the scheduler.
         if loop is None or not scheduler.is_foreign(loop):
             return super()._way_to_application(scheduler)
 
@@ -75,7 +76,7 @@ class AsyncHolder(Holder):
             task.add_done_callback(_tasks.discard)
 
     async def _await_on_lost(self, lease: Lease, coroutine: Coroutine[Any, Any, object]) -> None:
-        with self._handling(lease):
+        with self._handling(lease):  # logs any error, and ends with ``loss_handled``
             await coroutine
 
     async def _connect(self, timeout: float | None) -> float | None:
@@ -95,13 +96,13 @@ class AsyncHolder(Holder):
                     except JoinTimeout as error:
                         log.warning("cannot take the lock %r, and will try again: %s", name, error)
         except TimeoutError as error:
-            raise_interrupt(error)
+            raise_interrupt(error)  # raises only if the error comes from a signal handler
             raise JoinTimeout("cannot acquire the lock: no member answered in time") from None
         return None if timeout is None else max(0.0, timeout - (real_time.monotonic() - began))
 
     async def _release(self, lease: Lease | None) -> None:
         """Give the lease back, if there is one. Wait for the ring's answer, unless the scheduler
-        has stopped."""
+        has stopped, or can no longer wake a task of this loop."""
         if lease is None:
             return
         if not lease.scheduler.serves(asyncio.get_running_loop()):

@@ -329,7 +329,7 @@ class Lease:
         try:
             version = yield from self._send(write)
         except DynamoKVError as error:
-            if isinstance(error, TimeoutError):
+            if isinstance(error, TimeoutError):  # the write may have been applied
                 self._in_background(self._withdraw(write))
             self._attempt_failed(error)
             return False
@@ -382,6 +382,7 @@ class Lease:
         """Renew the lease until it is released or lost. After a failure, retry with backoff."""
         pauses = None
         while (confirmed := self._confirmed) and self._active:
+            # A renewal is due at once if ``renew_as_of`` has asked for one.
             due = confirmed.sent + self._ttl * RENEW_AFTER if confirmed.sent >= self._as_of else 0.0
             yield next(pauses) if pauses else max(0.0, due - self._now())
             if not self.held:
@@ -391,7 +392,7 @@ class Lease:
                 version = yield from self._send(write)
             except DynamoKVError as error:
                 self._error = error
-                if isinstance(error, TimeoutError):
+                if isinstance(error, TimeoutError):  # the write may have been applied
                     self._uncertain = write
                 pauses = pauses or self._backoff(*(self._ttl * part for part in RENEWAL_BACKOFF))
                 continue

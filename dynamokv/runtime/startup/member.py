@@ -156,6 +156,7 @@ async def _close_and_set_aside(lost: MemberRuntime, config: NodeConfig, timeout:
     )
     await lost.close()
     life = lost.core.life
+    # The old store is marked as one to keep, unless the ring is known to have all of its data.
     move = partial(set_aside, config, life.ring_addresses, keep=not life.has_handed_over)
     deadline = lost.loop.time() + timeout
     while True:
@@ -196,13 +197,13 @@ async def _build_member(
     keys = await open_keys(config)
     budget = memory_budget(config)
     engine = await _open_store(config, in_memory=in_memory)
-    copies = MemberCopyTable()
+    read_table = MemberCopyTable()  # the values that can be read on this host without a request
     cold_reads = ColdReadSetup(engine, budget.read_threads)
     try:
         known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))
         compare(config, known.topology)
         await old_ring.check_engine(config, known)
-        await copies.open(config, budget.read_table_bytes, follows_kill=follows_kill)
+        await read_table.open(config, budget.read_table_bytes, follows_kill=follows_kill)
         transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)  # so that forked children drop its sockets
         try:
@@ -216,7 +217,7 @@ async def _build_member(
             transport.close()
             raise
     except BaseException:
-        copies.close()
+        read_table.close()
         engine.close()
         raise
     core = boot.member(
@@ -226,8 +227,8 @@ async def _build_member(
         clock=clock,
         rng=rng,
         clock_drift_max_ms=round(config.max_clock_drift * 1000),
-        forgot=engine.forgot,
-        table=copies.table,
+        forgot=engine.forgot,  # whether the store may have lost writes
+        table=read_table.table,
         bounded=engine if isinstance(engine, Bounded) else None,
         volume=_volume_of(engine, config),
     )
@@ -240,7 +241,7 @@ async def _build_member(
         keys=keys,
         committer=committer,
         read_pool=cold_reads.pool,
-        member_table=copies,
+        member_table=read_table,
         describe=partial(metrics.document, config=config),
         make_observer=MemberObserver,
         make_stop=make_stop or partial(unshared_stop, config=config),
