@@ -112,11 +112,13 @@ class IndexTrials:
             result.check_write(item, after)
             return {}
         admission: ClassAdmission = result
+        # The other classes that use this index, and need a note because they may misread the item.
         readers = admission.check_write(item, before, after)
         is_proven = admission.is_proven or admission in self._proven
         if not is_proven and admission.needs_proof(item, before, after):
             self.wanted = partial(self._prove, admission)
             raise Untried
+        # None means that these classes have to be told first to look for notes.
         if (notes := admission.notes(readers, item) if readers else {}) is None:
             self.wanted = partial(admission.turn_notes_on, readers=readers)
             raise Untried
@@ -254,7 +256,8 @@ class IndexTrials:
         return pace
 
     def _wait_for(self, turn: TransactionTurn) -> Call[None]:
-        if turn.enter(self._prefix, IndexTrials):
+        is_behind_others = turn.enter(self._prefix, among=IndexTrials)  # a queue only for trials
+        if is_behind_others:
             scope = self._scope
             yield from turn.wait(scope, scope.clock.monotonic() + scope.budget_ms / 1000)
 

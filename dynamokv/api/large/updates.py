@@ -110,6 +110,7 @@ class _LargeAttempts(Attempts):
             return ask(Action.WRITE, head, version, ttl_ms, keeps_expiry)
 
         data = content[len(VALUE) :]
+        # A release that knows no parts reads the head as the value None (``heads.NONE``).
         # With ``is_lasting``, parts without an expiry stay even if nobody reads them.
         write = self._large.write(self._key, data, seconds, commit, heads.NONE, is_lasting=True)
         return (yield from write)

@@ -120,6 +120,7 @@ class RangePages(ExpiringPages):
         """The next page of sort keys, with their values."""
         listed = yield from self._list(self._scope.clock.wall_ms(), with_records=True)
         keys = self._shown(listed.sort_keys)
+        # An owner with a read lease has sent the records of the first few keys. The rest are read.
         known = dict(zip(keys, listed.records, strict=False))
         found = yield from batches.batch_get(
             session, self._scope, keys, GONE, None, None, self.noting_expiries(), known

@@ -138,7 +138,7 @@ class Images:
             (self.prefix, row_keys.end_of_prefix(self.prefix)),
         ]
         self._engine = engine
-        self._heads = heads_of(engine)
+        self._heads = heads_of(engine)  # reads *heads*: rows that may lack their values
         self._bounded = engine if isinstance(engine, Bounded) else None
         self._clears = clears
         self._directory = directory
@@ -277,8 +277,9 @@ class Images:
 
 def rows_in(engine: StorageEngine, start: bytes, end: bytes, whole: bool = False) -> Iterator[Row]:
     """The rows of a range, or their heads, at a cost that depends on how many are taken. A key
-    without a row may come with ``None``."""
+    without a row may come with ``None``. With ``whole``, the rows always have their values."""
     if isinstance(engine, LSMEngine):  # its walks fill the cache, and its scans do not
+        # ``snapshot=True``: the scan shows no write that comes after its start.
         return (
             engine.scan(start, end) if whole else heads_of(engine).scan(start, end, snapshot=True)
         )

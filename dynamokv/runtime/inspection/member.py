@@ -201,8 +201,9 @@ class MemberObserver(CallObserver):
         self._taps.set(runtime.core.read_leases.local, "stored_copy", self._local_reads.add_hit)
         self._taps.set(runtime.calls, "submit", self._on_submit)
         self._taps.set(runtime.core, "receive", self._on_receive)
-        for heard, send in self._reporters.values():
-            if now < heard + 2 * GREETING_SECONDS:
+        # A live reporter sends a report at least every ``GREETING_SECONDS``. Skip the others.
+        for heard_at, send in self._reporters.values():
+            if now < heard_at + 2 * GREETING_SECONDS:
                 send(wire.SampleReads(round(LOOK_SECONDS * 1000)))
 
     def _on_submit(self, submit: Callable[..., Any], request: Any, waiter: Any, **how: Any) -> Any:

@@ -24,8 +24,10 @@ def with_degraded(status: Status) -> Status:
 def why_degraded(status: Status) -> str:
     """Why the ring keeps fewer copies than it should, and how many; empty if it keeps all."""
     faults = member_faults(status)
-    copies = status.get("write_copies")
+    copies = status.get("write_copies")  # the fewest owners that a write reaches now
     wanted = copies_wanted(status)
+    # A ring may be small on purpose. So few copies count only if a member has a fault, or if the
+    # ring has fewer owners than its deployment is meant to provide (``lacks_copies``).
     if copies is None or copies >= wanted or not (faults or status["lacks_copies"]):
         return faults
     return ", and ".join(filter(None, (faults, alerts.copies_text(copies, wanted))))

@@ -100,7 +100,8 @@ class WorkerRuntime(DirectRuntime):
     """A running worker.
 
     Attributes:
-        host: runs the member when no other process does.
+        host: runs the member when no other process does. Only then is ``host.workers`` set: the
+            member's server for the calls of all workers.
         document: the member's last status reply.
         before_close: the handle runs this step before ``close``. The step lets the member *hand
             over*, which is to give its data to the other members, if the application ends with this
@@ -245,6 +246,8 @@ class WorkerRuntime(DirectRuntime):
     def change_limit(self, limit: RateLimit | None, bucket: str | None, each_client: bool) -> None:
         """Let the member change a rate limit."""
         scope = bucket or "", "each" if each_client else ""
+        # For this action, the field ``members`` carries three texts: the limit, the bucket, and
+        # whether the limit is for each client. An empty text stands for None or False.
         change = [str(limit or ""), *scope]
         request = m.ManageRequest(
             id=0, version=0, budget_ms=ASK_MS, action=m.Management.LIMIT, members=change

@@ -104,7 +104,8 @@ def shares_worth_purging(view: View) -> tuple[float, float]:
         key, size_bytes = table.key_at(place)
         if not _is_unseen(view, memtables, table, key, is_marker=size_bytes is None):
             continue
-        if size_bytes is not None and size_bytes >= STORED_BYTES_MIN:
+        is_large = size_bytes is not None and size_bytes >= STORED_BYTES_MIN
+        if is_large:
             large += 1
         elif 2 * _newest_bytes(view, key) <= (size_bytes or 0):
             small += 1

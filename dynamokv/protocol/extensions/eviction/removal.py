@@ -141,9 +141,10 @@ class Remover:
         """Send the requests, in batches. A victim with a ``version`` is an atomic key."""
         self.victims = victims
         # If this member may not write, nothing is sent, and ``poll`` finds the victims unchanged.
-        self._may_repeat_deletes = self._may_write()
+        may_write = self._may_write()
+        self._may_repeat_deletes = may_write
         self._is_cold = not self._has_rows()
-        if not self._may_repeat_deletes or self._is_cold:
+        if not may_write or self._is_cold:
             return []
         effects: list[Effect] = []
         for part in self._groups([it for it in victims if it.version]):
