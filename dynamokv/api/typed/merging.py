@@ -51,6 +51,7 @@ def merged(value_type: ValueType, values: list[Any], *, greatest: bool, prefer_j
     try:
         if not (changes := [*merger.changes(values, ())]):
             return values[0]
+        # ``read_back`` validates the result, by converting it to its stored form and back.
         return value_type.read_back(merger.applied(values[0], changes), prefer_json)
     except Exception as error:  # the application's classes may raise anything
         problem = value_type.describe(error)
@@ -101,7 +102,7 @@ class TypedMerger(ValueMerger):
         if isinstance(value, Enum):
             return Real if self.kind_of(value.value) is Real else None
         if isinstance(value, Secret) or fields_of(value) is not None or _is_opaque(value):
-            return object, origin_of(value)
+            return object, origin_of(value)  # its class; ``Page`` for the generic ``Page[int]``
         if isinstance(value, Mapping):
             return dict, self._declared.variant_of(value)
         if self._declared.is_fixed_tuple(value):

@@ -45,7 +45,8 @@ class KeptExpiry:
 
     def __init__(self, request: PutRequest, keys: list[bytes]) -> None:
         self._expires_ms = request.expires_ms
-        # By key, the context of what an update has read. It is empty for a touch.
+        # By key, the context of what an update has read, as the opaque token that the read has
+        # returned. A touch has no tokens.
         self._tokens = dict(zip(keys, request.contexts, strict=False))
         # By key, the latest expiry that a touch has promised.
         self._extended_ms = {} if request.contexts else dict.fromkeys(keys, request.expires_ms)
@@ -83,6 +84,7 @@ class KeptExpiry:
             extended = merged
             if key in self._extended_ms:
                 extended = records.extended(merged, wall_ms, self._extended_ms[key])
+            # Missed writes alone are no reason for another round. Only a changed expiry is.
             next_records.append(sent if extended == merged else extended)
         if next_records == writes.records or self._rounds == ROUNDS_MAX:
             return False

@@ -73,7 +73,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         return None
 
     put = FastPut(state, origin, request, keys, owners, size)
-    if request.level in SLOPPY and request.sloppy:
+    if request.level in SLOPPY and request.sloppy:  # Both the level and the put allow stand-ins.
         # At the time ``turn``, other members are asked to stand in for silent owners.
         put.turn = silent_at(state, put.deadline, others)
     clock_before = state.hybrid.last, state.hybrid.needs_ceiling
@@ -84,7 +84,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         put.keeps_siblings = all(request.contexts)
         # An increment has to see the siblings that owners report (see the module's docstring).
         put.keeps_siblings &= request.contexts[0] != INCREMENT
-        is_refused = NewVersion not in map(type, put.versions)  # all keys, or the whole batch
+        is_refused = NewVersion not in map(type, put.versions)  # No key has got a version.
     else:
         put.versions = make_plain(state, request, keys, request.values)
         is_refused = _OVER_SET in put.versions

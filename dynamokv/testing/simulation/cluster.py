@@ -143,6 +143,8 @@ class Cluster:
         machine.table = DictTable(machine.clock)
         process = Process(self, machine, next(self._numbers), engine)
         assert process.committer is not None
+        # ``bytes_max`` limits the size of the store. If ``other_bytes`` is set, the store shares
+        # its volume with other programs, which take that many bytes.
         if machine.bytes_max is not None and isinstance(engine, MemoryDisk):
             process.bounded = (
                 SimulatedBound(engine, machine.bytes_max)
@@ -185,7 +187,7 @@ class Cluster:
         given = {"address": machine.address, "hedge_after": CLIENT_HEDGE_SECONDS, **settings}
         machine.table = DictTable(machine.clock)
         table = machine.table if settings.get("read_loans") else None
-        process = Process(self, machine, next(self._numbers), durable=None)
+        process = Process(self, machine, next(self._numbers), durable=None)  # it has no store
         core = client_core(
             Settings(**given, seeds=seeds), clock=machine.clock, rng=machine.random, table=table
         )

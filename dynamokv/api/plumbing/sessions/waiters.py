@@ -149,8 +149,9 @@ async def suspend_task(
         if monotonic() > runtime.serve_at:
             runtime.serve_in_round()
         return local
-    if waiting.count >= WATCHED_FROM and not waiting.admits():
-        await waiting.before_refusal()
+    has_backlog = waiting.count >= WATCHED_FROM
+    if has_backlog and not waiting.admits():
+        await waiting.before_refusal()  # or a task that keeps retrying would starve the others
         return [Failed.because(0, *runtime.state.overloaded(TOO_MANY_TASKS))] * len(messages)
     if (call := traced_call.get()) and messages:
         call.note_wait()

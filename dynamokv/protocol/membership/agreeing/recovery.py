@@ -362,7 +362,9 @@ class Recovery:
         if first != state.node_id or not topology.has_voter_majority(ended):
             return effects
         recovery = self._ask([], frozenset(ended), accept_loss=True)
-        return recovery if self._attempt is None else effects + recovery
+        # With no other member to ask, the attempt ends at once. The warning is then left out.
+        has_ended = self._attempt is None
+        return recovery if has_ended else effects + recovery
 
     def _warn(self, topology: RingRecord) -> list[Effect]:
         """Say once why voters in memory are not replaced."""
@@ -417,6 +419,7 @@ class Recovery:
             return []
         votes = self._ballots.acceptor.state
         mine = _newest(encode(topology), votes.value)
+        # Wait for the answers as long as the founder of a ring waits for silent seeds.
         until = state.clock.monotonic() + limits.FOUND_GRACE_SECONDS
         effects = self._end(self._attempt, SUPERSEDED, m.Cause.SUPERSEDED) if self._attempt else []
         self._attempt = attempt = _Attempt(
