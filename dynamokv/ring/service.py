@@ -56,8 +56,9 @@ class GroupService:
         one."""
         record = self._record
         in_memory = {it.node_id for it in record.members if not it.durable}
-        are_durable = any(in_memory.isdisjoint(stages[0]) for stages in self._partitions)
-        counted = self._members - in_memory if are_durable else self._members
+        # A stand-in has to be as durable as the owners, and the level has to hold for every key.
+        needs_disks = any(in_memory.isdisjoint(stages[0]) for stages in self._partitions)
+        counted = self._members - in_memory if needs_disks else self._members
         present = [it for it in record.members if it.node_id in counted]
         in_region = [it for it in present if not record.regions or it.region == region]
         copies = max(

@@ -192,7 +192,8 @@ class Configured(Source):
     ) -> None:
         super().__init__(live_in_tests)
         self._timeout = timeout
-        self._began = forks.PerProcess(monotonic)  # the time of the first ``get`` in each process
+        # When this process began to open the store. The first ``_began.get()`` notes that time.
+        self._began = forks.PerProcess(monotonic)
         self.handle: Client | dynamokv.Node
         if isinstance(config, NodeConfig):
             from dynamokv.api.for_adapters.host import member_of_host  # not for a client
@@ -230,6 +231,7 @@ class Configured(Source):
     def _store(self, hurried: bool) -> BlockingStore:
         if not self._opening.opened:
             # A server may use the cache before ``start`` is called, or without any such call.
+            # A member's setting ``server`` says what program runs this process.
             if process.may_run_member(getattr(self.handle.config, "server", None)):
                 self._start()
             # A hurried caller waits only until the first attempt to open the store is due to end.

@@ -68,7 +68,7 @@ def decode(fields: object) -> Topology:
         raise ValueError(f"partitions must be a power of two, not {partitions}")
     check_integer("n", raw.n, 1, limits.REPLICAS_MAX)
     check_integer("seed", raw.seed, 0, U64_MAX)
-    check_bytes("context_key", raw.context_key, CONTEXT_KEY_BYTES, 0)
+    check_bytes("context_key", raw.context_key, CONTEXT_KEY_BYTES, 0)  # it may also be empty
     members = tuple(map(_decode_member, check_row("members", raw.members, 1, limits.MEMBERS_MAX)))
     for name in ("node_id", "address", "place"):
         if len({getattr(member, name) for member in members}) < len(members):

@@ -255,7 +255,7 @@ class AtomicBatches:
             by_partition[partition].append(at)
         routes: defaultdict[object, Group] = defaultdict(list)
         for partition, group in by_partition.items():
-            owners = ring.requested[partition]
+            owners = ring.requested[partition]  # late in a move, this names the next owners too
             is_served_here = is_own_read and self._state.node_id in owners
             routes[owners, is_served_here or ring.owners[partition][0]] += group
         return routes.values()
@@ -338,7 +338,8 @@ class AtomicBatches:
         if failed.code == m.FailedCode.REPEAT:
             batch.mark_as_retries(group)
         left = batch.deadline - self._now()
-        # *Shed* means refused because of load, and not for lack of storage space.
+        # *Shed* means refused because of load, and not for lack of storage space. ``HELD`` is no
+        # load either: a transaction holds the key, and the caller waits for that transaction.
         is_shed = failed.code == m.FailedCode.OVERLOADED and not failed.no_room
         may_repeat = failed.code in _SEND_AGAIN or (len(group) > 1 and may_succeed_alone(failed))
         if is_shed and m.Cause.HELD not in failed.cause and left > 2 * limits.QUEUE_SECONDS:

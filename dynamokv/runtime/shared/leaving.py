@@ -60,13 +60,14 @@ class SharedStop(MemberStop):
         directory = self._directory
         program = self._program
         if directory.state >= UseState.CLOSING:
-            return False  # ``SharedExit`` decides
-        if await program.goes_on():
+            return False  # this process's handle is closing, so ``SharedExit`` decides
+        if await program.goes_on():  # the application outlives this process
             return False
         directory.note_stop(is_due=True)  # this process no longer counts as a user
         if program.is_stopping():
             return not directory.is_used(by_others=True)  # by other applications
-        return not await lasts(directory.is_used)  # the other users get a moment to close
+        stays_in_use = await lasts(directory.is_used)  # the other users get a moment to close
+        return not stays_in_use
 
     def _on_drain(self) -> None:
         """The command ``drain`` has come. Write the file ``drained``, which keeps a worker that
@@ -141,7 +142,7 @@ class SharedExit:
         may_stop = program.master is not None and program.is_stopping() is not False
         with suppress(StorageError):  # the directory is gone, so no other process can find it
             if may_stop and directory.is_ours and self._is_needed():
-                with directory.closing_with_last_reserved():
+                with directory.closing_with_last_reserved():  # no other can be the last meanwhile
                     await lasts(directory.is_used)  # wait a moment for the other users to close
                     if not directory.is_used():
                         return directory.close_and_claim_last()

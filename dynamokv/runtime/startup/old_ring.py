@@ -53,7 +53,8 @@ async def check_directory(config: NodeConfig) -> None:
 async def check_engine(config: NodeConfig, known: Remembered) -> None:
     """The check for any other engine, by what its store remembers. Raises ``JoinRefused``."""
     if known.is_lifted and config.engine not in (None, LSM):
-        await _ask(config, known.addresses[1:])
+        other_members = known.addresses[1:]
+        await _ask(config, other_members)
 
 
 async def _ask(config: NodeConfig, peers: Sequence[str]) -> None:
