@@ -252,7 +252,7 @@ class QueueReader:
         listed: list[RecordName] = []
         found: _Records = {}
         while not found and (listed or not pages.over):
-            while len(listed) < BATCH_RECORDS_MAX and not pages.over:  # a busy owner stops early
+            while len(listed) < BATCH_RECORDS_MAX and not pages.over:  # a page may be short
                 listed += self._unacknowledged((yield from pages.names()))
             count = _fitting(listed)
             found = yield from self._existing(listed[:count])
@@ -334,9 +334,9 @@ def _first_in_order(records: _Records) -> list[RecordName]:
     if len(records) <= BATCH_RECORDS_MAX:
         return [*records]
     earlier: dict[RecordName, set[RecordName]] = {name: set() for name in records}
-    last: dict[bytes, RecordName] = {}
-    holds = {(it._held_version, it._item, name) for name, found in records.items() for it in found}
-    for _, item, name in sorted(holds):
+    last: dict[bytes, RecordName] = {}  # by key, the record with its latest change so far
+    writes = {(it._held_version, it._item, name) for name, found in records.items() for it in found}
+    for _, item, name in sorted(writes):
         if item in last:
             earlier[name].add(last[item])
         last[item] = name

@@ -162,6 +162,7 @@ class LargeEntries:
             is_lasting: without a ``ttl``, the parts stay even if nobody reads them.
         """
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
+        # The token includes the total size, so that the owner of any one part knows that size.
         token = sized_token(sum(map(len, parts)), head.token)
         head = head._replace(token=token, is_evictable=self._scope.evict)
         named_parts = list(zip(part_names(token, head.parts), parts, strict=True))
@@ -170,7 +171,7 @@ class LargeEntries:
         until_ms = self._scope.clock.wall_ms() + lifetime * 1000 if lifetime else 0
         self._note_as_large(key)
         sent: list[str] = []  # the keys that a rollback has to delete
-        has_head = has_label = False
+        is_head_sent = has_label = False
         try:
             for group in _groups(named_parts):
                 sent += [name for name, _ in group]
@@ -178,7 +179,7 @@ class LargeEntries:
             if needs_lease := first_ttl != lifetime:  # the parts have yet to get their full time
                 sent += [self.label_name(key, head), _lease_name(token)]
                 yield from self._prepare(key, head, lifetime)
-            has_head = True
+            is_head_sent = True
             outcome = yield from commit(head.content(stand_in))
             with _ignoring_outages():
                 yield from self._write_label(key, head, lifetime)
@@ -186,7 +187,7 @@ class LargeEntries:
                 if needs_lease:
                     yield from self._release(token, named_parts, lifetime)
         except DynamoKVError as error:
-            if lacks_room(error) and not (has_head and isinstance(error, Indeterminate)):
+            if lacks_room(error) and not (is_head_sent and isinstance(error, Indeterminate)):
                 # The ring may be full of these parts, or of earlier ones, so delete them at once.
                 # That is not safe if the head may have been written.
                 with _ignoring_outages():
@@ -196,7 +197,7 @@ class LargeEntries:
         finally:
             if not has_label:
                 self._abandon(
-                    sent, first_ttl, partial(self._holds, key, token) if has_head else None
+                    sent, first_ttl, partial(self._holds, key, token) if is_head_sent else None
                 )
         yield from self.sweep(key)
         found = yield from ask(self._scope, key, None, Action.READ)
@@ -271,12 +272,12 @@ class LargeEntries:
         with _ignoring_outages():
             while not pages.over:
                 labels = yield from batches.page_of_items(self._parts, pages, self._session)
-                for label, (owner, token, parts) in labels:
+                for label, (entry_key, token, parts) in labels:
                     is_pending = parts < 0
                     lease = _lease_name(token)
                     if is_pending and (yield from atomic_calls.exists(self._parts, lease)):
                         continue
-                    if not (yield from self._holds(owner, token)):
+                    if not (yield from self._holds(entry_key, token)):
                         yield from self._delete(part_names(token, abs(parts)))
                         yield from self._delete([label])
 

@@ -36,7 +36,8 @@ partitions), since each span costs a request."""
 
 def tallied(state: ProcessState, scope: Scope) -> Call[tuple[int, list[Span]]]:
     """Returns a count of keys and ordered items, and the spans of partitions that the count leaves
-    out, which the caller has to list."""
+    out, which the caller has to list. A span is a pair: the first row key of its first partition,
+    and the number of the partition after its last."""
     ring = state.ring
     up = state.peers.up
     # This member is asked first, and the members that are down last.
@@ -66,7 +67,7 @@ def _answers(state: ProcessState, scope: Scope, members: list[NodeId]) -> Call[l
             member=member,
             known_epoch=state.ring.epoch,
             topic=int(InspectTopic.LIVE_KEYS),
-            subject=scope.prefix + b"-",
+            subject=scope.prefix + b"-",  # any key of the bucket will do
             since_ms=0,
             until_ms=0,
         )

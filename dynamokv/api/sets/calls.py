@@ -84,6 +84,7 @@ def read(
     budget_ms = scope.budget_of(timeout)
     name = scope.name(key)
     started = scope.clock.monotonic()
+    # ``sealed`` also asks for the checksum that makes the record's context valid for a later write.
     reply = yield m.GetRequest(
         id=0, version=0, budget_ms=budget_ms, level=level, sealed=True, names=[name]
     )
@@ -151,7 +152,8 @@ def items_of(state: SetState, serializer: Serializer) -> set[Any]:
 def encode_items(
     items: Iterable[Any], serializer: Serializer, is_upgrading: Callable[[], bool] = bool
 ) -> dict[Hashable, bytes]:
-    """The stored form of each distinct item. ``is_upgrading`` is as for ``encode_value``.
+    """The stored form of each distinct item. ``is_upgrading`` tells ``encode_value`` whether the
+    ring is in a rolling upgrade. Its default says no, because ``bool()`` is False.
 
     Raises:
         UsageError: an item is not hashable, or would not be equal to itself when it is read back.
@@ -180,7 +182,8 @@ def set_of(scope: Scope, record: bytes) -> stored.StoredSet:
     found = stored.set_in(record, scope.clock.wall_ms())
     # For the metrics, count the read if the record has several versions.
     scope.lookups.with_siblings += record[VERSION_COUNT] > ONE_VERSION
-    if found.others and not found.state.adds:
+    ordinary_values = found.others
+    if ordinary_values and not found.state.adds:
         raise errors.SerializationError(
             "a key holds an ordinary value, not a set: read or delete it with "
             "kv.bucket(name), and give sets a bucket of their own"

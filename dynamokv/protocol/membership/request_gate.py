@@ -94,8 +94,9 @@ def partitions_of(state: NodeState, message: Any) -> Iterable[int]:
 
 
 def version_of(message: Any) -> int:
-    """The version that a request names. Votes, clears and tombstone rounds depend on the whole
-    record, and name its epoch, which no version exceeds."""
+    """The version that a request names. Some requests depend on the whole topology: votes, clears
+    of a bucket, and rounds of tombstone collection. These name its epoch, which no version
+    exceeds."""
     known: int = message.version if hasattr(message, "version") else message.epoch
     return known
 
@@ -229,7 +230,8 @@ class RequestGate(Mechanism):
                 state.load.queue_delay.expired += 1
                 catch_up_soon(state, message)
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
-            if state.ring.topology is None or state.health.refusal:  # it serves nothing
+            # ``refusal`` is set if this member is in no ring any more, or has lost a split brain.
+            if state.ring.topology is None or state.health.refusal:
                 return [Send(peer, _of_no_member(state, peer, message))]
             # This member's disk hangs, so it queues no more writes.
             if state.health.holds_off_writes and _is_held_off(state, message):

@@ -18,7 +18,8 @@ Rules:
       whichever process opens the directory next. Any store that is there by then is moved to a
       subfolder (``set_aside.py``), because it may be an old copy, or only a part of this member's
       store.
-    - A shared member in memory just starts again, as after a reboot.
+    - A member that keeps its data in memory, and has a directory only because the processes of its
+      host share it, just starts again, as after a reboot.
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ def replacement_of(core: MemberNode) -> Replacement | None:
     """How this member is replaced; None if its peers cannot give its data back."""
     state = core.state
     ring = state.ring
+    # An owner that was declared lost is not in ``member_ids``, so its copy does not count.
     has_only_copy = any({*owners} & {*ring.member_ids} == {state.node_id} for owners in ring.owners)
     if has_only_copy or core.life.phase in ENDED:
         return None

@@ -193,6 +193,7 @@ class Opening:
         else:
             self._start_new_log(tree, tables, logs)
             names = {fault.file for fault in faults} | {error.file for error in damaged}
+            # ``set_aside`` renames the files, and returns those that it could not rename.
             to_keep = self._folder.set_aside(sorted((names | to_keep) - {CURRENT}))
         names_now = self._files.list_dir(self._directory)
         self.set_aside = tuple(name for name in names_now if name.endswith(DAMAGED))

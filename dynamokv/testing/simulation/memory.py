@@ -46,8 +46,8 @@ class MemoryDisk(MemoryEngine):
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end in key order. This looks at every row, because simulations
-        also change ``rows`` directly, which bypasses the engine's sorted keys. Walks use this
-        method too."""
+        also change ``rows`` directly, which bypasses the engine's sorted keys. A member uses
+        this method in place of the inherited ``walk`` too (see ``ports.Walks``)."""
         return iter(sorted([(key, row) for key, row in self.rows.items() if start <= key < end]))
 
     def flush(self) -> None:
@@ -58,8 +58,9 @@ class MemoryDisk(MemoryEngine):
         self._unsynced = []
 
     def survivor(self, loss: Loss) -> MemoryDisk:
-        """The disk that the next process finds after this loss. A ``Scatter`` is the worst case
-        here: all unsynced rows are lost."""
+        """The disk that the next process finds after this loss. The third kind of loss,
+        ``Scatter``, is a power cut after sectors were written in any order. This disk has no
+        sectors, so it takes the worst case: all unsynced rows are lost."""
         if isinstance(loss, Kill):
             left = MemoryDisk(self.rows)
             left._durable = dict(self._durable)

@@ -49,7 +49,7 @@ class TransactionCounts:
     ) -> Decision:
         """Apply a step to the register ``found`` by ``decision.decide``, and count the attempt if
         the step ends it. ``request.content`` is the intent in a hold, and the attempt's id in a
-        commit or a release.
+        commit or a release. The other arguments are only passed on.
         """
         try:
             # ``after`` is the new register; None if the step changes nothing.
@@ -60,7 +60,8 @@ class TransactionCounts:
         if request.action == HOLD:
             if not outcome.applied:
                 self._count_if_primary(CONFLICTS, request, request.content)
-            # A transaction of one key commits in its hold, and leaves no intent.
+            # A transaction of one key commits in its hold, and leaves no intent. The request's
+            # token, which stays the same in a retry, then identifies the attempt.
             elif after and not after.content.startswith(INTENT):
                 self._count(COMMITS, request.token)
         elif request.action == COMMIT:

@@ -308,9 +308,9 @@ class Meetings:
         state = self._state
         address = self.asked[link]
         # ``finds_address``: no address is configured, so all hosts may have the same settings.
-        # Without a cluster name, the process is ignored as one of another site.
-        is_claim = state.settings.finds_address or address in seeds.addresses(state).values()
-        other = self._profile.of_other_ring(address, message.cluster if is_claim else "")
+        may_be_rival = state.settings.finds_address or address in seeds.addresses(state).values()
+        # An empty cluster name makes ``meet`` ignore the process, as one of another deployment.
+        other = self._profile.of_other_ring(address, message.cluster if may_be_rival else "")
         text = f"a process of another ring, {message.cluster!r}, answers at {address}"
         return [e.Report("ring", "WARNING", text), *self.on_introduction(link, other)]
 

@@ -202,8 +202,8 @@ class Loans:
         now = self._state.clock.monotonic()
         self._note_own_stall(now)
         ends = [recall.loan.until for recall in self.recalls.values()]
-        # With leases turned off, only the end of the earlier run's loans needs a timer. Otherwise
-        # tick often while a recall is open, so that a late tick reveals a stall of this member.
+        # Tick often while a recall is open, so that a late tick reveals a stall of this member. A
+        # lease time of 0 turns leases off. Then only the dummy loan of ``assume`` needs a timer.
         look_at = now + (self._lease_seconds * QUICK_SHARE / 2 or inf)
         self.due = max(now, min(look_at, *ends)) if ends else inf
         deadlines = self._state.deadlines
@@ -219,6 +219,7 @@ class Loans:
     def _late_from(self, recall: _Recall) -> float:
         """The time from which an unanswered recall counts as a delay by the borrower. Stalls of
         this member since the recall began push that time back."""
+        # ``patience`` extends the time to answer for the round trip to the borrower.
         quick = self._state.patience(self._lease_seconds * QUICK_SHARE, (recall.peer,))
         return recall.since + quick + self._own_stalls - recall.own_stalls
 
