@@ -173,6 +173,7 @@ def plan_writes(
     """
     context = token_of(held, seal)
     is_held = bool(held) and has_value(held, wall_ms)
+    # If a key without a value gets several siblings, it takes the next branch, for the marker.
     if replaces and (is_held or len(saved) == 1):
         is_saved = any(it.alive(wall_ms) for it in saved)
         is_same = is_held and _state_of(versions_over(b"", held, wall_ms)) == _state_of(saved)

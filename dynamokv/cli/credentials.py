@@ -29,6 +29,8 @@ _SHOWN: Final = re.compile(r"(?<=://)\S+(?=@)|(?<=password=)[^\s&]+")
 """The parts of a URL that an error message masks."""
 
 _RINGS: Final = frozenset({"ring", "address", "addresses", "url"})
+"""The ``dest`` of each argument that may take the URL of a ring, with its secret."""
+
 _SERVERS: Final = frozenset({"ring", "file", "target"})
 """The ``dest`` of each argument that may take the URL of a server, with its password. ``ring`` is
 among them because ``import`` accepts a Redis URL in that position."""

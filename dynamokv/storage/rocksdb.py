@@ -455,6 +455,8 @@ def open_store(
     options.create_if_missing(_is_fresh(directory))
     path = directory
     try:
+        # RocksDB opens each new file by its path. ``pin`` gives a path that follows the directory
+        # even if that is moved, such as ``/proc/self/fd/7``. It is valid until ``unpin``.
         mark = SyncedMark(RealFiles(), path := pin(directory))
         mark.read()
         store = _recover(path, options, mark)
@@ -609,7 +611,7 @@ def checkpoint(store: rocksdict.Rdict, directory: Path) -> None:
 def our_error(doing: str, error: Exception) -> StorageError:
     """Convert an error of rocksdict into dynamokv's matching error, whose text begins with
     ``doing``."""
-    raise_interrupt(error)
+    raise_interrupt(error)  # if the error only wraps an interrupt, such as Ctrl-C
     if isinstance(error, StorageError):
         return error
     if isinstance(error, rocksdict.DbClosedError):

@@ -199,7 +199,8 @@ def clear(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
             keys: list[Key] = []
             while not pages.over and len(keys) < limits.BATCH_ITEMS_MAX // 2:
                 keys += yield from pages.keys(session)
-            count += yield from delete_all(scope.of_any_kind(), keys)
+            for_keys_as_stored = scope.of_any_kind()
+            count += yield from delete_all(for_keys_as_stored, keys)
     return count
 
 
@@ -225,19 +226,21 @@ def _write(
     # ``intercept`` is set within a transaction. There, a part is large enough for all keys that a
     # transaction may use, so that no later write overtakes some of them.
     most = limits.TRANSACTION_KEYS_MAX if scope.intercept else limits.BATCH_ITEMS_MAX
-    latest = scope.pending.latest
+    latest_writes = scope.pending.latest  # by key, the last write that is under way
     reserved: dict[bytes, PendingWrite] = {}
     try:
         for part in _parts(names, options_of, result, most):
             if scope.clock.monotonic() >= deadline:
                 break
             writes = dict(zip(map(names.__getitem__, part), part.values(), strict=True))
-            links = {name: reserved[name] for name in writes} if reserved else None
+            of_part = {name: reserved[name] for name in writes} if reserved else None
             # Before the first of several parts is sent, reserve the keys of all later parts.
             if not reserved and len(part) < len(names) and scope.intercept is None:
                 reserved = scope.pending.reserve(it for it in names.values() if it not in writes)
             seconds = _seconds_until(scope, deadline)
-            answers = yield from ask_all(ask, scope, writes, Action.WRITE, seconds, reserved=links)
+            answers = yield from ask_all(
+                ask, scope, writes, Action.WRITE, seconds, reserved=of_part
+            )
             for key, answer in zip(part, answers, strict=True):
                 if type(answer) is errors.RateLimited:
                     answer = yield from _after_rate_limit(
@@ -248,9 +251,10 @@ def _write(
                 else:
                     result.errors[key] = answer
     finally:
-        for name, link in reserved.items():
-            if not link.is_over:
-                link.end(latest, name)
+        # Free the keys that are still reserved, such as those of parts that were never sent.
+        for name, reservation in reserved.items():
+            if not reservation.is_over:
+                reservation.end(latest_writes, name)
     batches.fail_unsent(names, result)
     return result
 

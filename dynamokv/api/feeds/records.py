@@ -69,7 +69,8 @@ class _NewRecord:
         stamp = self.feed.stamps.stamp()
         size, count = len(self.data), len(self.changes)
         name = RecordName(stamp, gil.urandom(8), size, count, sample_bits=0, is_copy=is_copy)
-        # One sample is drawn for each 2 ** bits bytes, on average.
+        # One sample is drawn for each 2 ** bits bytes, on average. ``weight`` is the number of
+        # bytes that this record adds to the backlog.
         bits = (self.feed.stored.max_backlog // SAMPLES_MIN).bit_length() - 1
         has_sample = int.from_bytes(name.random) % (1 << bits) < name.weight
         self.name = name._replace(sample_bits=bits) if has_sample else name
@@ -106,7 +107,7 @@ class CommitRecords:
                 continue
             changes = self._changes_of(item)
             for feed in feeds if changes else ():
-                if feed.is_kept:
+                if feed.is_kept:  # false once the feed has been given up
                     queue = feed.queue_of(item)
                     # Writes of one commit may have loaded the bucket's list of feeds separately,
                     # and so have different objects for one queue. The floor's name identifies it.
@@ -138,6 +139,7 @@ class CommitRecords:
             versions = [self._space.versions[item] for item in it.items]
             it.lowest_version = min(versions)
             self._space.writes |= it.contents(versions)
+        # Ask about every record, even after a refusal: ``admits`` also corrects later stamps.
         verdicts = [it.feed.stamps.admits(it.name.stamp, it.lowest_version) for it in self._records]
         return all(verdicts)
 

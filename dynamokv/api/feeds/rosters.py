@@ -52,7 +52,8 @@ class RosterEntry(NamedTuple):
 
 
 def encode_roster(entries: Collection[RosterEntry]) -> bytes:
-    """The value of a roster's key."""
+    """The value of a roster's key. It is padded to a fixed size with entries of ``NOBODY``, so that
+    followers can enter even if the ring is full, and lets no key grow."""
     return b"".join([_ENTRY.pack(*it) for it in entries]).ljust(FOLLOWERS_MAX * _ENTRY.size, b"\0")
 
 
