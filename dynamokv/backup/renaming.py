@@ -43,6 +43,7 @@ def renamed(rows: Iterable[Row], bucket: bytes, store: Internals) -> Iterator[Ro
         elif name.startswith(PARTS):
             old = bytes.fromhex(token_in(name).decode())
             new = _token_for(old, bucket)
+            # ``PARTS`` is the prefix of parts and labels alike, ``PART`` that of parts alone.
             if name.startswith(PART):
                 yield name.replace(old.hex().encode(), new.hex().encode()), record
             else:  # a label, which has the token in its value too
@@ -62,6 +63,7 @@ def _token_for(token: bytes, bucket: bytes) -> bytes:
 
 def _label_name(items: Internals, record: bytes, token: bytes) -> bytes:
     """The storage name of a label in the new bucket. ``record`` is that of the old label."""
+    # A label's value is ``[the entry's key, its token, the number of its parts]``.
     key, _, parts = atomic_calls.decode(Scope(), records.decode(record).versions[0].value)
     # Of this head, ``label_name`` reads only the token.
     head = Head(token, parts, is_compressed=False, is_lasting=False, size=0, checksum=b"")

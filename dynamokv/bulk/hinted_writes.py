@@ -36,7 +36,7 @@ def warn_of_hints(store: BlockingStore, task: str) -> None:
     have some. ``task`` is the word for the caller in the warning, such as "backup"."""
     ring = Internals(store)
     until = ring.clock.monotonic() + DELIVERY_SECONDS
-    found = ring.hint_holders(RETRY_SECONDS)
+    found = ring.hint_holders(RETRY_SECONDS)  # the longest wait if a rate limit refuses it
     while found.are_deliverable and ring.clock.monotonic() < until:
         ring.sleep(LOOK_SECONDS)
         found = ring.hint_holders(RETRY_SECONDS)

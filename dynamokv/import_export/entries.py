@@ -156,7 +156,7 @@ def entries_of(
                 siblings.append({"value": value} | expiry_field(merged.expires_ms) | {"set": True})
         elif not version.tombstone:
             siblings.append(_fields_of(scope, version, is_atomic_name(name), types))
-        elif siblings:
+        elif siblings:  # a delete, which needs an entry only if it hides older siblings
             siblings.append({"value": None, "deleted": True})
     if len(siblings) == 1:
         return [place | siblings[0]]
@@ -311,6 +311,7 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         data = evictable.VALUE + data[1:]
     # The time is a placeholder, because no ring stores this record as it is.
     record = single_version(time=1, value=data, expires_ms=expires_ms)
+    # Check what no encoder has checked: stored bytes, and the latest expiry of an atomic key.
     if stored_bytes is not None or (atomic and expires_ms):
         check_limits(name, record, wall_ms)
     return name, record
@@ -469,9 +470,12 @@ def zoned_time(found: Any) -> datetime | None:
 
 
 def _expires_ms(expires: Any, ttl: Any, wall_ms: int) -> int:
+    """The expiry as a Unix time in milliseconds. 0 means never, so 1 is the earliest time."""
     if ttl is not None and ttl != NO_TTL:
         if expires is not None:
             raise ValueError("an entry may have 'ttl' or 'expires', but not both")
+        # A number that looks like a Unix time is left to ``tables.without_dates``, because the user
+        # may have said that it is a duration.
         if type(ttl) not in (int, float) and is_date(ttl, wall_ms):
             cure = "pass" if zoned_time(ttl) else "make it a time with a zone, and pass"
             raise ValueError(

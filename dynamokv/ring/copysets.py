@@ -161,9 +161,12 @@ def _sizes(table: OwnerTable, present: Sequence[Copyset]) -> Counter[Copyset]:
     # The draft divides the partitions with the members' present loads.
     draft = _largest_first(Unplaced(present, table.zones, loads).divide(present_sets))
     order = deque(dict.fromkeys(chain(*draft, range(len(table.shares)))))
-    # ``rounded_shares`` rounds up the first members in the order. Some spare copies may be too few
-    # to round up a whole team. For each of these, move a member from the end to the front.
-    order.rotate(-sum([share // COPY for share in table.shares]) % table.replicas)
+    # Rounding all shares down leaves spare copies, which ``rounded_shares`` gives to the first
+    # members in the order. With n = 3, 7 spare copies round up two whole teams, and 1 is left over.
+    # That one is for the last team, so one member moves from the end to the front.
+    rounded_down = sum([share // COPY for share in table.shares])
+    left_over = -rounded_down % table.replicas  # as the number of all copies is a multiple of n
+    order.rotate(left_over)
     return Unplaced(present, table.zones, table.rounded_shares(order)).divide(draft + present_sets)
 
 

@@ -90,6 +90,7 @@ def _ask(scope: Scope) -> Call[dict[str, Any]]:
     try:
         document: dict[str, Any] = codec.decode(reply.document)
     except ValueError as error:
+        # If the decoder has wrapped a signal handler's exception, raise that one in its place.
         raise_interrupt(error)
         raise
     return document

@@ -12,7 +12,8 @@ refuses:
     refused as ``HELD``             waits for the transaction that holds the key, and goes on
     ``REGROUP`` or ``REPEAT``       sends it again, with the same token, so it applies only once
 
-So no caller has to know of indexes.
+So no caller has to know of indexes. They are *known* if the bucket object declares them
+(``scope.indexes``), or if the handle has read their stored definitions (``scope.catalogs``).
 
 Writes with indexes wait in a queue of their key, and a later write must not overtake them. So each
 write has a ``PendingWrite``, which links it to the ``earlier`` write of its key that is under way.
@@ -109,7 +110,7 @@ def ask(
                 latest, pending = scope.pending.latest, PendingWrite()
                 pending.earlier = latest[name] if name in latest else None
                 latest[name] = pending
-            earlier = pending.ahead if resumed else pending.earlier
+            earlier = pending.ahead if resumed else pending.earlier  # ``ahead`` skips ended writes
             has_catalog = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
             has_id = request is not None and type(request) is not RetryToken
             if has_id or scope.indexes or has_catalog or (earlier and earlier.is_indexed):

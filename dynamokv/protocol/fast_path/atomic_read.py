@@ -121,7 +121,8 @@ class FastAtomicRead(FastRead):
 
 
 def _is_newest(state: ExtendedState, key: bytes, record: bytes) -> bool:
-    """Whether this member has proposed nothing after this record, and has lost nothing."""
+    """Whether this member has proposed nothing after this record. It can tell only if its copy of
+    the partition is fit to answer a Prepare: not damaged, say, or suspected of lost writes."""
     unfit = state.health.why_not(eligibility.PROMISE, (partition_of(key),))
     try:
         return not unfit and (state.reader.newest(key) or ABSENT) == record

@@ -6,6 +6,9 @@ members pass it on as bytes::
 
     data = checksum u64 | CBOR [start, following, keys, records]
 
+In a request, ``id`` is the number that the answer repeats, and ``version`` says how new the
+sender's topology is.
+
 Rules:
     - The checksum is made where the rows are read, and checked where their table is built. It
       covers the range too, so a block cannot pass for another one.

@@ -61,8 +61,9 @@ class CollectionCache(DynamoCache):
     _encoding: RedisEncoding
 
     def _member(self, value: Any, kind: str = SET) -> Any:
-        """The form in which a member is compared: its encoding, or an integer if Redis would get
-        the same bytes for that integer."""
+        """The form in which a member is compared. That is its encoding, because Redis compares
+        bytes. If those bytes are also an integer's, the form is that integer: with JSON, 2 and an
+        ``IntEnum`` of that value are one member."""
         data = self._dump(value)
         # ``_dump`` returns this stand-in for a value that is too large.
         if type(data) is Unencoded:

@@ -205,11 +205,11 @@ class PaxosRound(QuorumOperation[ExtendedState]):
         yes = self.quorum.yes
         if not is_covered:
             yes, asked = [state.node_id], []
-        # ``is_read`` lets this member serve the result again under its own read leases. A lease
-        # holder normally has a lease from every other owner. If one of those leases is missing,
-        # serving the result is safe only if a majority holds the result.
-        is_read = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
+        # After a read, this member may serve the result again under its own read leases. It
+        # normally has a lease from every other owner. If it lacks that of an owner that is away,
+        # this is safe only if a majority holds the result (``is_covered``).
+        may_reuse = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
         held = AcknowledgedRecords(
-            keys, [shown[key] for key in keys], yes, asked, is_read=is_read, is_new=self.proposed
+            keys, [shown[key] for key in keys], yes, asked, is_read=may_reuse, is_new=self.proposed
         )
         return state.acknowledge(self, done, held)
