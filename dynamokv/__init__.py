@@ -137,7 +137,7 @@ else:
         # below, when ``__all__`` is not defined yet.
         if name not in globals().get("__all__", ()):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        with _explained():
+        with _explained():  # raises ``ResourceExhausted`` if descriptors or memory run out
             from dynamokv.api import public
 
             return globals().setdefault(name, public.load(name))
@@ -290,4 +290,5 @@ __all__ = [  # noqa: RUF022  # As ``sorted`` orders them, which ruff does not ex
 ]
 
 if "_DYNAMOKV_WORKER" not in _os.environ:
+    # A process of root may drop its privileges later. Import now what only root can read.
     _preload_if_private()

@@ -114,7 +114,7 @@ _WITH_ADDRESS: Final = (m.JoinReason.ASK, m.JoinReason.ELECTED)
 
 def _cause_as_text(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
     detail = message.detail
-    lines = getattr(message, "failed", ())
+    member_reasons = getattr(message, "failed", ())  # a text for each member that has failed
     for cause in message.cause:
         detail = _DETAILS.get(cause, detail)
         if (phrase := _PHRASES.get(cause, "")) not in detail:
@@ -122,7 +122,7 @@ def _cause_as_text(message: Failed | Refused | m.JoinAnswer) -> tuple[Any, ...]:
     # The cause ``NO_ROOM`` needs a text that ``_NO_ROOM`` matches, and with the code ``OVERLOADED``
     # also ``_AT_BOUND``. If either is missing, the detail is wrapped in a sentence that has both.
     lacks_bound = getattr(message, "code", 0) == m.FailedCode.OVERLOADED and _AT_BOUND not in detail
-    if m.NO_ROOM in message.cause and (lacks_bound or not _says_no_room(detail, *lines)):
+    if m.NO_ROOM in message.cause and (lacks_bound or not _says_no_room(detail, *member_reasons)):
         detail = f"the memory or disk of a member is full ({detail or 'it has refused the write'})"
         detail = detail[: limits.TEXT_BYTES_MAX]
     return (*message[: message._fields.index("detail")], detail)

@@ -10,7 +10,8 @@ does.
 Every call takes a ``Scope``, the settings of its bucket. A *name* is the prefix of a bucket
 followed by a key, and a *record* is the encoded siblings of a key. A *seal* is the keyed checksum
 by which the ring recognises a context as its own; a read returns one only if it asks with
-``sealed=True``.
+``sealed=True``. The ``id`` of a request and its ``version`` (of the ring's topology) are left 0
+here, because only the code that sends it knows them.
 """
 
 from __future__ import annotations
@@ -351,6 +352,7 @@ class Scope(NamedTuple):
     def of_all_buckets(self) -> Scope:
         """These settings, for whole storage names. Their requests go straight to the ring: they
         bypass a running transaction (``intercept``) and the declared indexes."""
+        # A name is one byte for the length of the bucket's name, that name, and the key.
         longest = 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
         return self._replace(
             prefix=b"", kind=None, key_bytes_max=longest, intercept=None, indexes=()

@@ -197,5 +197,7 @@ async def _sleep_async(scheduler: Scheduler, seconds: float) -> None:
         scheduler.call_later(seconds, partial(settle, over, None))
 
     if seconds > 0:
+        # Both a timer and a timeout are needed. A task on the scheduler's own loop gets no timeout,
+        # so the timer wakes it. The timeout wakes any other task, even if that loop has stopped.
         timer = Until(scheduler, lambda over: scheduler.post(partial(set_timer, over)), seconds)
         await timer.wait_async()

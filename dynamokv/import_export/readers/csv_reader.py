@@ -309,6 +309,7 @@ class _Columns:
         the module's rules say."""
         field = name if name in self._fields else None
         if field in self._keys:
+            # A part of a sort key may be empty. ``tables.py`` refuses a sort key that is all empty.
             if cell.text or field not in self._schema.sort_keys:
                 _check_key(name, cell)
         elif field in ("ttl", "expires", *_FLAG_FIELDS):

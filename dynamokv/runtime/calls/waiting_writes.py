@@ -77,7 +77,7 @@ class SentWrites[W: WaitingWrite]:
     request ends, ``on_end`` is called with this object and the reply or exception. ``on_end`` has
     to empty ``writes``, which marks the future as done."""
 
-    ticket = 0
+    ticket = 0  # the number of the request, which its sender sets on submitting it
 
     def __init__(self, writes: list[W], began: float, on_end: Callable[[Any, Any], None]) -> None:
         self.writes = writes
@@ -143,8 +143,8 @@ class WriteWaits[W: WaitingWrite]:
         """Refuse a write that has less time left than a request needs, and less than half of its
         timeout. If such a write were sent and then timed out, its caller would not know whether it
         was applied."""
-        share = write.request.budget_ms / 1000 * SHARE_LEFT
-        if is_late := write.deadline - now < min(needed_seconds, share):
+        always_enough_seconds = write.request.budget_ms / 1000 * SHARE_LEFT
+        if is_late := write.deadline - now < min(needed_seconds, always_enough_seconds):
             self._refuse(write, _TOO_LATE)
         return bool(is_late)
 

@@ -16,12 +16,15 @@ from dynamokv.wire.status import StatusOfRollback
 
 def rollback(state: ProcessState) -> StatusOfRollback:
     """The way back to the previous release."""
+    # ``BASE_LEVEL`` is the feature level of the previous release. A member announces it if it runs
+    # that release, or has ``rollback_to``.
     is_open = state.ring.topology is None or state.ring.topology.level == BASE_LEVEL
-    levels = state.named_level, *state.features.last_levels.values()
+    # The level that this member announces, and the last one heard from each of the others.
+    announced_levels = state.named_level, *state.features.last_levels.values()
     return {
         "to": PREVIOUS_RELEASE,
         "open": is_open,
-        "kept_open": is_open and BASE_LEVEL in levels,
+        "kept_open": is_open and BASE_LEVEL in announced_levels,
         "closed_by": "" if is_open else f"enabled the features of {VERSION}",
     }
 

@@ -126,11 +126,13 @@ async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
     try:
         theirs = (await _status_at(client, address)).get("data_dir", mine)
     except TimeoutError:
-        theirs = None
+        theirs = None  # unknown, which counts as another directory
     finally:
         await client.close()
     # The ring's rule for two processes at one address decides whether this one has to ``STOP``.
-    # This process has no id yet, so the path of a directory stands for its member.
+    # This process has no id yet, so the path of a directory stands for its member. The ``run``
+    # numbers only have to differ, or the rule would take the two for one process. So the result is
+    # ``STOP`` exactly if the paths differ.
     me = newcomer(config.cluster, config.partitions, config.n, repr(mine).encode(), address, run=0)
     other = me._replace(member=repr(theirs).encode(), run=1)
     return meet(me, other) is STOP

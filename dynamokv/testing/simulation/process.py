@@ -238,7 +238,7 @@ class Process:
         Returns None if the table cannot answer."""
         if self.committer is not None or self.paused or type(request) not in READS:
             return None
-        return reply_from(self.table, self.state, 0, request)
+        return reply_from(self.table, self.state, id=0, request=request)
 
     def forget(self, ticket: int) -> None:
         """The application has cancelled a request."""
@@ -422,7 +422,8 @@ class Process:
         # up to date, because it is read at the end of each round.
         if self._deadline <= self.clock.monotonic():
             self.executor.step(e.Tick())
-        self.latencies.count()  # A real process has a timer of its own for this.
+        # Move the durations of recent calls into the histograms, as a real process does on a timer.
+        self.latencies.count()
 
 
 def raised(error: Exception) -> None:
@@ -471,7 +472,7 @@ class _ProcessListener:
     def on_reply(self, ticket: int, message: Message) -> None:
         if 0 < ticket <= TICKETS:
             self.answer(ticket, message)
-        else:
+        else:  # a call from the queue, or a batch of such calls, whose ticket is negative
             self.process.calls.on_reply(ticket, message)
 
     def answer(self, ticket: int, message: Message) -> None:

@@ -57,7 +57,7 @@ class WaitingTasks:
         self.count = 0
         self._limit = limits.CALLS_WAITING_MAX
         self._watched: asyncio.AbstractEventLoop | None = None  # None after a calm round
-        self._has_calls = False  # in this round
+        self._has_calls = False  # a task has asked ``admits`` in this round, so it is not calm
         self._last_refused: weakref.ref[object] | None = None
         self._refusals = 0  # of that task, in a row
 
@@ -73,6 +73,7 @@ class WaitingTasks:
             return True
         if self._watched is not loop:
             self._watched = loop
+            # A higher count means that an earlier backlog still waits, and its limit stays.
             if self.count == WATCHED_FROM:
                 self._limit = max(limits.CALLS_WAITING_MAX, len(asyncio.all_tasks(loop)))
             loop.call_soon(self._on_next_round, loop, context=Context())
@@ -104,6 +105,7 @@ class WaitingTasks:
             yield
 
     def _on_next_round(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Runs once in each round of the loop, until a round is calm."""
         if self._has_calls:
             self._has_calls = False
             loop.call_soon(self._on_next_round, loop)
