@@ -55,6 +55,8 @@ class Selection:
         """The selection of a caller's arguments. Raises ``UsageError``."""
         if key is not None and prefix is not None:
             raise UsageError("select either by key or by prefix, not by both")
+        # Each word is made into a storage name, and taken out of it again. That validates and
+        # encodes it just as a call of the API would.
         scope = Scope()
         if "" in (prefixes := _listed("prefix", prefix)) or b"" in prefixes:
             raise UsageError("the prefix is empty: leave it out to select the whole bucket")

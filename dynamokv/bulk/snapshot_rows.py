@@ -72,7 +72,8 @@ class SnapshotRows(RingRows):
         self._snapshot.keep_alive()
 
     def pages(self, without: Container[int] = ()) -> Iterator[list[tuple[bytes, bytes]]]:
-        """The present ordinary rows, merged with the atomic ones of the snapshot."""
+        """The present ordinary rows, merged with the atomic ones of the snapshot. The partitions in
+        ``without`` are skipped."""
         heads = self._heads(without)
         ahead = next(heads, None)
 
@@ -98,12 +99,12 @@ class SnapshotRows(RingRows):
         """The records in the snapshot, with the outcome of each open transaction."""
         # A *register* is an atomic key's state in Paxos: its content, version and expiry.
         found = self._without_failed_writes(self._registers(names))
-        intents = {name: it for name, held in found.items() if (it := intent_in(held.content))}
+        intents = {name: it for name, state in found.items() if (it := intent_in(state.content))}
         primaries = self._registers(sorted({it.primary for it in intents.values()}))
         commits = {
             it.id
-            for held, *_ in primaries.values()
-            if (it := intent_in(held.content)) and it.is_committed
+            for latest, *_ in primaries.values()
+            if (it := intent_in(latest.content)) and it.is_committed
         }
         for name, intent in intents.items():
             found[name] = _released(found[name], intent, is_committed=intent.id in commits)

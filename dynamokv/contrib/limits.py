@@ -73,6 +73,7 @@ class _Storage:
             raise ConfigurationError(str(error)) from error
         self._bucket = bucket.asyncio if isinstance(self, aio.storage.Storage) else bucket
         timeout = self._kv.config.request_timeout
+        # With ``renew``, each write sets the ttl anew, so a window's key outlives its last hit.
         self._update = partial(self._bucket.update, renew=True, timeout=timeout)
 
     @property

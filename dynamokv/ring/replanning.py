@@ -201,7 +201,7 @@ class Replanning:
         if self.hurried.intersection(owners):
             takers = [owner for owner in following if owner in self.heirs]
             if self.record.moves[partition] is None:  # a move under way has booked its room
-                takers.sort(key=self.presence.crowded.__contains__)
+                takers.sort(key=self.presence.crowded.__contains__)  # the crowded ones last
             return kept or tuple(takers[:1])
         # What remains is a partition of two owners, of which only one is available.
         if len(owners) != 2 or len(kept) != 1:
@@ -241,8 +241,9 @@ class Replanning:
 
     def _loses_quorum(self, owners: Owners, following: Owners) -> bool:
         """Whether a partition that serves would shrink to owners that have no quorum."""
-        serves = len(following) < len(owners) and _has_quorum(owners, self.present)
-        return serves and not _has_quorum(following, self.present)
+        shrinks = len(following) < len(owners)
+        shrinks_while_serving = shrinks and _has_quorum(owners, self.present)
+        return shrinks_while_serving and not _has_quorum(following, self.present)
 
     def _has_sources(self, owners: Owners) -> bool:
         """Whether the owners that are up have every acknowledged write among them."""

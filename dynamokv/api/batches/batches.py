@@ -193,7 +193,8 @@ def batch_read(
 
     def entry(key: Key, reply: m.GetDone, at: int) -> Entry:
         own_default = unshared(default, scope.serializer)
-        return calls.entry_in(scope, names[key], reply, at, own_default, started)[0]
+        found, _expiry = calls.entry_in(scope, names[key], reply, at, own_default, started)
+        return found
 
     level = scope.level_of(consistency)
     started = scope.clock.monotonic()
@@ -223,7 +224,8 @@ def _read(
         if is_long:
             # Let the event loop run. A member that can answer alone would otherwise never yield.
             yield NEXT_ROUND_SECONDS
-        groups = session.group([names[key] for key in wanted], [0] * len(wanted))
+        value_sizes = [0] * len(wanted)  # a read sends no values
+        groups = session.group([names[key] for key in wanted], value_sizes)
         # Each group has the positions in ``wanted`` of keys with the same owners, and is read by
         # one request. The loop below puts unanswered keys back into ``groups``, until none is left.
         at_once = len(groups)
@@ -593,7 +595,7 @@ def _regrouped(
 
 
 def _parts(keys: list[Key]) -> Iterator[list[Key]]:
-    """The keys in parts of the size that is requested at once."""
+    """The keys in parts of the size that is requested at once. No keys give one empty part."""
     size = limits.BATCH_ITEMS_MAX
     return (keys[start : start + size] for start in range(0, len(keys) or 1, size))
 

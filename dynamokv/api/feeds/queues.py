@@ -164,6 +164,7 @@ class RecordPages(RangePages):
 
     def names(self) -> Call[list[RecordName]]:
         """The next page. It may be empty."""
+        # At the time 0 nothing has expired, so the owners leave out no key for that reason.
         keys = (yield from self._list(wall_ms=0)).sort_keys
         return [RecordName.decode(bytes.fromhex(it[self._skipped :].decode())) for it in keys]
 
@@ -264,6 +265,7 @@ class Feed:
 
         with suppress(errors.HandleError):
             if session := self.scope.catalogs.session():
+                # Without ``for_view``, an asyncio handle would refuse a caller outside its loop.
                 scheduler = session.scheduler(for_view=True)
                 scheduler.post_if_open(Task(scheduler, quietly()).start)
 
@@ -278,5 +280,6 @@ def place_of_feeds(items: Scope, name: str) -> tuple[Scope, str]:
 def delete_keys(scope: Scope, names: list[bytes]) -> Call[None]:
     """Delete the keys with these storage names, or raise."""
     for at in range(0, len(names), limits.BATCH_ITEMS_MAX):
+        # A write with the options ``PLAIN`` has no content and no condition: it is a delete.
         part = dict.fromkeys(names[at : at + limits.BATCH_ITEMS_MAX], PLAIN)
         all_done((yield from ask_all(ask, scope, part, Action.WRITE, None)))

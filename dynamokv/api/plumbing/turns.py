@@ -127,6 +127,7 @@ class Turn:
         out of the queue, because there another caller might do its work for it, and the error would
         be wrong.
         """
+        # With fewer than ``WATCHED_FROM`` tasks waiting on this thread, no caller is refused.
         if self._queue and (tasks := this_thread.tasks).count >= WATCHED_FROM:
             self.is_refused = not tasks.admits()
             if self.is_refused:
@@ -253,7 +254,8 @@ class Turn:
 
 
 class _BeforeRefusal(Wait):
-    """``WaitingTasks.before_refusal``, as the step of a call."""
+    """The step before ``Overloaded`` is raised. If a task is refused again and again, this lets the
+    event loop run, or its retries would keep the waiting tasks from ever ending."""
 
     def wait(self) -> None:
         """Do nothing: only a task can block an event loop by retrying without a pause."""

@@ -83,7 +83,7 @@ class RequestReceipt:
             self._item, Action.RELEASE, b"", Release.UNDO.value, token=self._request.token
         )
         receipt = yield from keys.send(self._name, Action.READ, waits=True)
-        if receipt.applied:
+        if receipt.applied:  # for a read, this means that the key has a value
             stored: Any = CBOR.loads(receipt.content[len(VALUE) :])
             digest, version, number, *_ = stored
             if digest != self._digest:
@@ -125,6 +125,7 @@ class RequestReceipt:
     def _stored(self, version: int, number: int) -> KeyCopy:
         mark = [] if self._request.content else [True]  # only a delete has no content
         content = VALUE + CBOR.dumps([self._digest, version, number, *mark])
+        # The version is provisional. It only has to differ from the 0 of the missing key.
         return KeyCopy(version=1, content=content, ttl_ms=_TTL_MS)
 
     def _answer(self, version: int, number: int) -> AtomicDone:

@@ -202,7 +202,7 @@ class Host:
     def progress(self) -> str:
         """A text that changes whenever the starting member has copied more of its share of the
         data, whichever process runs the member."""
-        start = self._directory.start()
+        start = self._directory.start()  # reads the published ``Start``; None once it is over
         if start is not None and start.progress:
             self._progress = start.progress
         return self._progress
@@ -347,7 +347,7 @@ class Host:
                 await self._stop.finish()
             self._note_leaving()
             if workers is not None:
-                await workers.hand_over()
+                await workers.hand_over()  # moves no data: answers begun calls, refuses new ones
                 workers.close(0)
             if self._directory.in_memory and not self._directory.lock_memory_if_alone():
                 # Another process will run the member with this data. A member that is not durable

@@ -19,6 +19,7 @@ from dynamokv.wire.messages import blocks, marks, read_leases, regions, rounds
 from dynamokv.wire.schema import Trait, having, is_write
 
 # ``having`` returns the types of messages that have a trait: here, a field ``names`` or ``keys``.
+# The name in a ``Publish`` is that of a channel, not of a key. ``Touch`` has a single ``name``.
 _BY_NAMES: Final = having(Trait.BY_NAMES) - {m.Publish}
 _BY_KEYS: Final = having(Trait.BY_KEYS)
 _READS: Final = frozenset({m.GetRequest, m.ListRange, m.Fetch, m.FetchRange, m.FetchHints})

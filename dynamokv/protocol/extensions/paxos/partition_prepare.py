@@ -257,6 +257,7 @@ def _covers(own: bytes, listed: bytes) -> bool:
     really has no value.
     """
     try:
+        # Both functions return a record's vector clock. ``check`` first validates the peer's bytes.
         return bool(own) and dominates(records.context_of(own), records.check(listed))
     except ValueError:
         return False

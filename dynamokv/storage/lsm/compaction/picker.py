@@ -192,8 +192,8 @@ def _leave_level_0(
     there are none, the oldest tables are merged into level 1, as many as fit into ``room_bytes``.
     If too few fit, a table of level 1 goes to level 2 first."""
     leaving = _may_leave_level_0(tree, options, busy)
-    if alone := [table for table in leaving if _leaves_level_0_alone(tree, table, options)]:
-        return _move(1, alone)
+    if movable := [table for table in leaving if _moves_to_level_1_as_is(tree, table, options)]:
+        return _move(1, movable)
     if isinstance(options, LazyOptions):
         leaving = _first_that_fit(leaving, options.level_bytes)
 
@@ -219,7 +219,7 @@ def _leave_level_0(
     return _merge(tree, [*runs, below], 1, options.table_bytes)
 
 
-def _leaves_level_0_alone(tree: LevelTree, table: TableMeta, options: LSMOptions) -> bool:
+def _moves_to_level_1_as_is(tree: LevelTree, table: TableMeta, options: LSMOptions) -> bool:
     """Whether a table of level 0 should move to level 1 as it is, without a merge."""
     if len(overlapping(tree.levels[0], table.first_key, table.last_key)) != 1:
         return False
