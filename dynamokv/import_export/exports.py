@@ -239,7 +239,7 @@ class _Export:
         after = self._last_key if number == self._prefix_number else b""
         finished_partitions = range(partition_of(after) if after else 0)
         for page in rows.pages(without=finished_partitions):
-            left = [(key, head) for key, head in page if key > after and self._is_selected(key)]
+            left = [(key, meta) for key, meta in page if key > after and self._is_selected(key)]
             for key, record in _records_in(rows, left):
                 if not key.startswith(CATALOGS, ROW_PREFIX_BYTES):
                     for found in self._with_parts(rows, key[ROW_PREFIX_BYTES:], record):
@@ -281,7 +281,8 @@ class _Export:
 
 
 def _records_in(rows: RingRows, page: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """The row key and the record of each key of a page."""
+    """The row key and the whole record of each key of a page. The page itself pairs each key only
+    with the metadata of its record."""
     for start in range(0, len(page), READ_AT_ONCE):
         yield from rows.records(page[start : start + READ_AT_ONCE]).items()
 

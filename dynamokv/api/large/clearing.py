@@ -42,6 +42,7 @@ TIMEOUTS: Final = 3
 because the ring may first need a new leader to change the ring record."""
 
 PAUSE_SECONDS: Final = 0.05
+"""The pause before a failed request for a mark is repeated."""
 
 FEW_LARGE: Final = 16
 """The most large entries of a small cache. Deleting one takes several round trips."""
@@ -73,7 +74,8 @@ def clear_cache(
             (yield from batch_delete(scope, keys, None)).raise_for_errors()
             keys = []
     sweep = large.sweep()
-    yield from _finish_in_background(session, sweep, TIDYING_STEPS) if may_mark else sweep
+    is_small = may_mark  # a large cache gets here only if the ring could make no mark
+    yield from _finish_in_background(session, sweep, TIDYING_STEPS) if is_small else sweep
 
 
 def _needs_mark(pages: Pages, keys: int, large: LargeEntries) -> Call[bool]:

@@ -4,6 +4,7 @@ Most methods only build a *call*, a generator that yields requests and receives 
 pass it to ``_run``, which drives it to its result. ``_scope`` has the bucket's settings, and
 ``_session`` is its connection to the ring. A write is a ``SetChange``, which takes the items to add
 and those to remove (None for all), and runs ``in_turn``: after the key's earlier changes.
+``clear`` also deletes expired sets (``with_hidden``), but counts only those with items (``adds``).
 
 The blocking bucket's methods are generated from these. After a change, run
 ``python -m tests.api.generate_blocking``.

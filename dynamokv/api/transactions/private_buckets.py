@@ -151,6 +151,7 @@ class PrivateSession(Access):
         key that it needs and that is still unread, so the step must write last."""
         space = self._space
         name = request.names[0]
+        # ``named`` are the keys that the transaction's function has asked for so far.
         if name in space.named and request.content and may_lack_fields(scope.serializer):
             request = _revising(scope, request, space)
         done, after = space.decide(request)  # the answer, and the key's new state if it gets one
@@ -159,10 +160,11 @@ class PrivateSession(Access):
                 upkeep.write(space, name, after)
             else:
                 space.writes[name] = after
-                # The slice is the name of the key's bucket. Note that this write assumed version 0
-                # of the bucket's index definitions, which means that the bucket has no stored
-                # indexes.
-                space.note_catalog(name[1 : name[0] - TO_PREFIX_BYTES], 0)
+                # A name is one byte that encodes the bucket name's length, that name, and the key.
+                bucket_name = name[1 : name[0] - TO_PREFIX_BYTES]
+                # Note that this write assumed version 0 of the bucket's index definitions, which
+                # means that the bucket has no stored indexes.
+                space.note_catalog(bucket_name, 0)
             self.changes += [(scope, name, after)]
         return done
 

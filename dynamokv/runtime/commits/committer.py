@@ -48,7 +48,8 @@ STUCK_SECONDS: Final = 0.05
 time."""
 
 _WATCH: Final[Callable[[], str]] = str
-"""A sentinel in the queue of jobs, which wakes the commit thread to act as the watchdog."""
+"""A sentinel in the queue of jobs, which wakes the commit thread to act as the watchdog. It is
+never called: ``str`` is just an object that has the type of a job's work."""
 
 
 class Committer(CommitQueue):
@@ -96,7 +97,11 @@ class Committer(CommitQueue):
         self._shared.jobs.put(work)
 
     def _start_batch(self, job: Job, *, waits: bool, is_lone: bool) -> None:
-        """``waits``: the batch needs an fsync, or room. ``is_lone``: it is one small write."""
+        """Write a batch inline if that will be quick, and otherwise on the commit thread.
+
+        ``waits``: the batch needs an fsync, or the engine may stall it. ``is_lone``: it is one
+        small write.
+        """
         work, self._on_result = job
         shared = self._shared
         loop = self._own_loop

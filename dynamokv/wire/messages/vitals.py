@@ -41,9 +41,10 @@ class StoreRoom(NamedTuple):
         used_bytes: its data, without cache entries.
         limit_bytes: the size at which it refuses puts.
         held: the partitions that make up ``used_bytes``.
-        stopped: the partitions that it has stopped copying for lack of room.
-        large, large_bytes: the partitions whose copies it has had to stop, and the size that it
-            assumes for each.
+        stopped: the partitions whose copying is stopped at present, for lack of room.
+        large, large_bytes: the partitions that have proved too large for it, now or earlier, and
+            the size that it assumes for each. A partition stays listed until the sender holds it,
+            or it has shrunk.
     """
 
     used_bytes: int

@@ -82,11 +82,12 @@ def settle_seconds(state: ProcessState, *, some_are_silent: bool) -> float:
     if not state.settings.finds_address:
         return 0.0
     seconds = RECYCLE_SECONDS if some_are_silent else CALL_SECONDS
-    # The longer wait must not use up a short timeout.
+    # ``RECYCLE_SECONDS`` must not use up a short timeout.
     return max(CALL_SECONDS, min(seconds, state.settings.join_timeout / 2))
 
 
 def shared_seed(state: ProcessState) -> str:
     """The lowest seed, if it stands for several processes; empty otherwise."""
     least = min(state.seeds, default="")
+    # A seed that stands for a single process is mapped to itself, even if it is a DNS name.
     return least if least and state.seeds[least] != (least,) else ""
