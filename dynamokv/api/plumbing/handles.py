@@ -129,7 +129,10 @@ class ThreadHandle(Closing):
         """Close this client or member, within 2 seconds. A closed member stays in the ring, and
         resumes when restarted with the same data directory, unless ``leave_on_exit`` is set. If the
         object came from ``from_url``, its shared connection stays open until all objects that use
-        it are closed."""
+        it are closed.
+
+        If the disk is slow, a member's store goes on closing in the background. A new member of
+        this process with the same data directory waits for that."""
         self._session.end()
 
 

@@ -92,6 +92,7 @@ class MemberRuntime(Runtime):
         self._describe = describe
         self._make_client = make_client
         self._client: Runtime | None = None
+        self._has_ended = False
         self.needs_successor: asyncio.Future[None] = loop.create_future()
         # A finished write releases the answers that waited for it, and updates the Merkle trees.
         committer.release = self.executor.release
@@ -256,6 +257,15 @@ class MemberRuntime(Runtime):
         self.member_table.close()
 
     def _end_threads(self) -> None:
-        self._read_pool.close()
-        super()._end_threads()
-        self.committer.close()
+        try:
+            self._read_pool.close()
+            super()._end_threads()
+            self.committer.close()
+        finally:
+            self._has_ended = True
+
+    @property
+    def is_closing(self) -> bool:
+        """Whether ``close`` was called, and the store is still open. On a slow disk, that lasts
+        longer than the call."""
+        return self.closed and not self._has_ended

@@ -55,6 +55,7 @@ from dynamokv.runtime.startup import (
     old_ring,
     other_site,
     own_address,
+    previous_member,
     seedless,
 )
 from dynamokv.runtime.startup.alone import refuse_second_store, tell_alone
@@ -117,11 +118,13 @@ async def open_node(
     """
     require_chosen_storage(config)
     refuse_second_store(config)
+    await previous_member.wait_for_close(config.data_dir, timeout)
     with resources.explained():
         # Check for the free file descriptors of a start. The event loop has its own already.
         resources.require(resources.START - resources.LOOP)
         while True:
             member = await _build_member(config, timeout, hooks, make_stop, in_memory, follows_kill)
+            previous_member.remember(config.data_dir, member)
             is_durable = member.state.settings.durable
             try:
                 # Afterwards, the future ``needs_successor`` is done if the member has lost its

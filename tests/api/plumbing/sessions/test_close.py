@@ -196,6 +196,39 @@ def free(data_dir: Path) -> bool:
     return True
 
 
+@pytest.fixture
+def slow_close(tmp_path, monkeypatch):
+    """Close a member in ``tmp_path`` whose store stays open until the returned event is set."""
+    disk_answers = threading.Event()
+    close = LSMEngine.close
+    monkeypatch.setattr(LSMEngine, "close", lambda engine: (disk_answers.wait(), close(engine)))
+    with dynamokv.join(data_dir=tmp_path) as kv:
+        kv.put("key", "value")
+    yield disk_answers
+    disk_answers.set()
+    until(lambda: free(tmp_path), "the store is closed")
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+async def test_a_restart_waits_for_a_store_that_is_still_closing(tmp_path, slow_close):
+    """On a slow disk, a ``join`` that followed ``close`` was told to call ``close`` first."""
+    restart = asyncio.create_task(dynamokv.join_async(data_dir=tmp_path))
+    assert not (await asyncio.wait([restart], timeout=0.5))[0]
+    slow_close.set()
+    async with await restart as kv:
+        assert await kv.get("key") == "value"
+
+
+@pytest.mark.slow
+def test_a_restart_gives_up_on_a_closing_store_at_its_timeout(tmp_path, slow_close):
+    with pytest.raises(DataDirLocked, match=r"0\.2 s"):
+        dynamokv.join(data_dir=tmp_path, timeout=0.2)
+    slow_close.set()
+    with dynamokv.join(data_dir=tmp_path) as kv:
+        assert kv.get("key") == "value"
+
+
 @pytest.mark.asyncio
 async def test_a_close_that_is_given_up_still_closes() -> None:
     kv = await dynamokv.join_async()
