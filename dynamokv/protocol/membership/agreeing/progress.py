@@ -285,7 +285,6 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
     blocked = _Obstacles(life, waiting).of(state.node_id, leaves=False)
     sources = {owner for partition in new for owner in state.ring.owners[partition]}
     return {
-        "replaces": False,
         "rows": rows,
         "rows_per_second": rows / seconds if seconds > 0 else 0.0,
         "bytes": size,
@@ -305,5 +304,4 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
             )
             for source in sorted(sources)
         },
-        "damaged": {},
     }
