@@ -25,7 +25,7 @@ _PASSWORD: Final = re.compile(r"(?is)\b(dynamokv|rediss?|unix|s3)://([^/]*:.*@|.
 """Matches a password in a URL, but only for the schemes that commands connect to. A URL with
 another scheme is allowed, because it may be the key of a cache entry."""
 
-_SHOWN: Final = re.compile(r"(?<=://)\S+(?=@)|(?<=password=)[^\s&]+")
+_CREDENTIALS_IN_URL: Final = re.compile(r"(?<=://)\S+(?=@)|(?<=password=)[^\s&]+")
 """The parts of a URL that an error message masks."""
 
 _RINGS: Final = frozenset({"ring", "address", "addresses", "url"})
@@ -59,4 +59,4 @@ def why_misplaced(argument: argparse.Action, word: str) -> str:
 def without_credentials(message: str) -> str:
     """An error message with its secrets and passwords masked. Despite ``why_misplaced``, a message
     can contain them: it may quote a URL, or a word that belongs to no argument."""
-    return _SHOWN.sub("...", masked(message))
+    return _CREDENTIALS_IN_URL.sub("...", masked(message))

@@ -70,9 +70,9 @@ def gains_below(earlier: bytes | None, later: bytes | None, time: int) -> bool:
     comparison of the earlier record with other owners then proves nothing. The records' heads,
     without the values, are enough.
 
-    An eviction turns a version into a tombstone with the same dot. That does not count as a gain.
-    The members have promised to make no more writes below some time, and an eviction makes no
-    record collectable at a horizon below that time.
+    An eviction turns a version into a tombstone with the same dot, which does not count as a gain.
+    The eviction also adds a new time to the record's context, so it makes nothing collectable at
+    the horizon on which the owners are now agreeing. Some of them may safely lack the tombstone.
     """
     before = set(_versions_below(earlier, time))
     dots = {it.dot for it in before}

@@ -106,9 +106,8 @@ class ClassProof:
             return (yield from self._key.read(self._stored))
         while not self.has_passed(record):
             reader = self.reader_in(record) or self._new
-            # ``unread`` are the items that the class has tried to read, and could not.
-            done, unread = yield from self._step(session, check, reader)
-            yield from self._leave_notes(unread)
+            done, unreadable = yield from self._step(session, check, reader)
+            yield from self._leave_notes(unreadable)
             record = yield from self._change(partial(self._advanced, done))
             if not self.has_passed(record):
                 yield from pace(done.passed)
@@ -154,10 +153,10 @@ class ClassProof:
             for note, it in found.items()
             if it.exists and it.version != kept.get(note)
         }
-        unread = yield from self._check(session, check, [*items.values()])
+        unreadable = yield from self._check(session, check, [*items.values()])
         # The note of an item that the class could not read stays. The others are deleted.
-        kept |= {note: found[note].version for note, item in items.items() if item in unread}
-        done = [note for note, item in items.items() if item not in unread]
+        kept |= {note: found[note].version for note, item in items.items() if item in unreadable}
+        done = [note for note, item in items.items() if item not in unreadable]
         with suppress(errors.QuorumError):  # the next call deletes the notes that are left
             yield from together(
                 [calls.delete(self._notes, it, version=found[it].version) for it in done]
@@ -175,8 +174,10 @@ class ClassProof:
         """Check these items. Returns those that the class cannot read, unless their stored types
         show that any class with this reading takes them as they are."""
         contents = yield from contents_by_name(session, self._items, items)
-        unread = yield from check(contents)
-        return [it for it in unread if not self._new.takes(types_in(self._entries, contents[it]))]
+        unreadable = yield from check(contents)
+        return [
+            it for it in unreadable if not self._new.takes(types_in(self._entries, contents[it]))
+        ]
 
     def _step(
         self, session: Access, check: CheckItems, reader: IndexReader
@@ -189,12 +190,12 @@ class ClassProof:
             names += yield from pages.names(session)
         is_last = pages.over and len(names) <= STEP_ITEMS
         names = names[:STEP_ITEMS]
-        unread: list[bytes] = []
+        unreadable: list[bytes] = []
         for first in range(0, len(names), limits.CALLS_AT_ONCE):  # the values may be large
             some = names[first : first + limits.CALLS_AT_ONCE]
-            unread += yield from self._check(session, check, some)
+            unreadable += yield from self._check(session, check, some)
         cursor = None if is_last else split_name(names[-1])[1]
-        return reader._replace(passed=reader.passed + len(names), cursor=cursor), unread
+        return reader._replace(passed=reader.passed + len(names), cursor=cursor), unreadable
 
     def _advanced(self, done: IndexReader, found: IndexReader | None) -> IndexReader:
         """The reader to store after a step. ``done`` is the step's result, and ``found`` is the

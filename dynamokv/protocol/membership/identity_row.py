@@ -29,14 +29,14 @@ class IdentityRows:
     """The identity row of one node.
 
     Attributes:
-        is_written: a write of the row has been started, and has not ended yet.
+        is_being_written: a write of the row has been started, and has not ended yet.
         is_durable: the row of this run is on the disk.
         has_failed_write: a write has failed since the row was last stored.
     """
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
-        self.is_written = False
+        self.is_being_written = False
         self.is_durable = False
         self.has_failed_write = False
 
@@ -49,12 +49,12 @@ class IdentityRows:
         """
         was_refused = not self.state.health.writable or self.state.node_id in self.state.peers.full
         # ``doubt.rows()`` is empty unless the partitions in doubt differ from the stored list.
-        return not self.is_written and (was_refused or bool(self.state.health.doubt.rows()))
+        return not self.is_being_written and (was_refused or bool(self.state.health.doubt.rows()))
 
     def write(self, *, clean: bool = False) -> e.Write:
         """Write the identity row and the partitions in doubt; ``clean`` marks a clean shutdown."""
         state = self.state
-        self.is_written = True
+        self.is_being_written = True
         # If the directory of a ring's only member is copied, the copies are told apart by when they
         # were last used, which is read from the ceiling. So the clean shutdown of such a member
         # raises the ceiling to the wall clock. Other members do not, so that a wrong wall clock is

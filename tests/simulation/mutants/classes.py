@@ -222,12 +222,12 @@ _PROOFS = (
     ),
     Mutant(
         "a pass forgets the items that its class cannot read",
-        Edit(_PROOF + "pass_items", "_leave_notes(unread)", "_leave_notes([])"),
+        Edit(_PROOF + "pass_items", "_leave_notes(unreadable)", "_leave_notes([])"),
         _PROVEN + "an_unreadable_item_is_checked_by_the_class_that_can_read_it",
     ),
     Mutant(
         "a class deletes the note of an item that it cannot read",
-        Edit(_PROOF + "_take_notes", " if item not in unread", ""),
+        Edit(_PROOF + "_take_notes", " if item not in unreadable", ""),
         _PROVEN + "an_unreadable_item_is_checked_by_the_class_that_can_read_it",
     ),
     Mutant(
