@@ -153,11 +153,13 @@ def _found_ring_with(
         # ``level`` is the lowest feature level that the ring asks of its members.
         record = replace(_record_in(copy, directory), seed=old.seed, level=old.level)
         # A read of an atomic key needs a later Paxos ballot than the key's last write had. So the
-        # temporary ring begins at a later epoch than the old one.
+        # temporary ring begins at a later epoch than the old one. A ballot begins with its
+        # partition's entry in ``versions``, which is an epoch too.
         epoch = old.epoch + 1
         record = replace(record, epoch=epoch, versions=(epoch,) * old.partitions)
         # Carry over the ring's note of which caches were cleared, because entries from before a
-        # clear may still be stored.
+        # clear may still be stored. ``fences`` has, for each bucket with indexes or feeds, the
+        # lowest version of their definitions that a writer must know.
         record = replace(record, clears=old.clears, fences=old.fences)
         batch: list[Row] = [(row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))]
         # Delete the stored Merkle trees, which describe the empty store.

@@ -45,8 +45,9 @@ class IdentityRows:
         """Whether the row should be written again now.
 
         That is so if the disk has lately refused a write, or if the set of partitions in doubt has
-        changed.
+        changed. After a refusal, this small write tests whether the disk takes writes again.
         """
+        # ``peers.full`` has the members whose disks refuse writes, which may include this one.
         was_refused = not self.state.health.writable or self.state.node_id in self.state.peers.full
         # ``doubt.rows()`` is empty unless the partitions in doubt differ from the stored list.
         return not self.is_being_written and (was_refused or bool(self.state.health.doubt.rows()))

@@ -55,7 +55,8 @@ class MemberRuntime(Runtime):
     Args:
         committer: writes to the store, on a thread of its own.
         read_pool: the threads that read rows from the disk.
-        member_table: where the core puts the records that callers may read without a request.
+        member_table: holds the *read table*, where the core puts the records that callers may read
+            without a request. Its ``table`` is None if this member holds no read leases.
         describe: encodes the status and the metrics.
         make_stop: makes its ``StopPolicy``; None if it has nothing to give to the others.
         make_client: starts a client of the same ring, for the calls after it has left.

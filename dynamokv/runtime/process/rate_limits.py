@@ -117,7 +117,7 @@ class RateLimits:
 
     Args:
         client_of: given the name of a connection, returns the identity under which its client is
-            counted.
+            counted. The default returns that name unchanged.
     """
 
     def __init__(self, core: Core, client_of: Callable[[bytes], bytes] = bytes) -> None:
@@ -314,7 +314,7 @@ def changed(
 
 def apply_limits(runtime: MemberRuntime, config: NodeConfig) -> None:
     """Limit a running member as its configuration says."""
-    guard = runtime.transport.guard
+    guard = runtime.transport.guard  # checks the keys of peers; None if this process has no keys
     queue_delay = runtime.state.load.queue_delay
 
     def client_of(route: bytes) -> bytes:
@@ -326,7 +326,8 @@ def apply_limits(runtime: MemberRuntime, config: NodeConfig) -> None:
 
     limit_core(runtime.executor, runtime.core, config, client_of)
     if (table := runtime.member_table.table) is not None:
-        # Hits of the read table could not be counted, so under these limits it answers none.
+        # Callers read cached records from this table without a request. Such reads could not be
+        # counted, so under these limits the table answers none.
         table.set_limited(is_limited=bool(config.rate_limit or config.bucket_rate_limits))
 
 

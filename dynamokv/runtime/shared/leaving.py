@@ -137,9 +137,10 @@ class SharedExit:
         """Stop being a user. Returns whether this process is the last one."""
         directory = self._directory
         program = self._program
-        # This process is a worker of a server that may be stopping. If it also runs the member
-        # (``is_ours``), it tries to be the last, which saves a takeover.
-        may_stop = program.master is not None and program.is_stopping() is not False
+        # A worker whose server may be stopping, and which also runs the member (``is_ours``), tries
+        # to be the last. That saves a takeover.
+        is_server_worker = program.master is not None
+        may_stop = is_server_worker and program.is_stopping() is not False
         with suppress(StorageError):  # the directory is gone, so no other process can find it
             if may_stop and directory.is_ours and self._is_needed():
                 with directory.closing_with_last_reserved():  # no other can be the last meanwhile

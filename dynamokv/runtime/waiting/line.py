@@ -81,8 +81,9 @@ _FOR_MEMORY: Final = Refusal(
     "the request has waited too long behind others for large values, or for earlier writes of its "
     "key: pass a longer timeout",
 )
-_ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
-_CALLS: Final = having(Trait.CALL)
+_SENDER_WAITS: Final = having(Trait.ANSWERED_AT_CLOSE)
+"""The types of requests whose senders wait for an answer, and do not repeat them by a timer."""
+_APPLICATION_CALLS: Final = having(Trait.CALL)
 
 Again = Callable[[Any], e.Event]
 """Makes the event that repeats a message."""
@@ -325,6 +326,7 @@ class WaitingLine:
         waiter.event = _again(*defer.origin)
         waiter.waits.append(wait)
         self._set_cold(waiter, is_cold=False)
+        # A condition that names no resource has a queue of its own.
         waiter.resources = [wait.resource or wait]
         self._deferred.join(waiter.number, waiter.resources)
         self._soon(0, self._poll)
@@ -488,10 +490,10 @@ class WaitingLine:
             code = code_if_applied(message, code) if is_repeated_write(message) else code
             failed = m.Failed.because(waiter.ticket, code, text)
             self._executor.perform([e.Reply(waiter.ticket, failed)])
-        elif why is _FOR_MEMORY and type(message) in _CALLS:
+        elif why is _FOR_MEMORY and type(message) in _APPLICATION_CALLS:
             # This member works, so its sender has no reason to prefer another one.
             self._executor.perform([e.Send(waiter.peer, m.Failed.because(message.id, code, text))])
-        elif type(message) in _ANSWERED:
+        elif type(message) in _SENDER_WAITS:
             reason = m.RefusedReason.NOT_READY
             cause = m.NO_CAUSE if why else m.Cause.CLOSING
             self._executor.perform(e.refuse(waiter.peer, message.id, reason, text, cause))
