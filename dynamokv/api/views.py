@@ -73,7 +73,7 @@ class _View(BlockingManagement):
             # A plain ``TimeoutError`` means that the event loop has not answered. A subclass of it
             # is an error of the call itself.
             if type(error) is TimeoutError:
-                raise ReadFailed(1, 0, (), STUCK) from None
+                raise ReadFailed(needed=1, got=0, failed=(), detail=STUCK) from None
             raise
 
     def _manage(

@@ -80,12 +80,13 @@ class Monitor:
         if store is None:
             store = getattr(getattr(scope.get("app"), "state", None), "kv", None)
         if not self._details and path not in web.PROBES:
-            response = web.withheld()
+            response = web.withheld()  # 404
         elif store is None and web.SHOWN.get(path):
             response = web.failure(path, UsageError(NO_STORE))
         elif not self._details:
+            # ``verdict`` removes the reason from a probe's answer.
             response = web.verdict(await self._answer(store, path, scope))
-        elif path or not scope["path"].rpartition("/")[2]:
+        elif path or not scope["path"].rpartition("/")[2]:  # below the mount point, or at its "/"
             response = await self._answer(store, path or "/", scope)
         else:
             # The request is for the mount point without its final slash. At that URL, the status
@@ -157,7 +158,7 @@ def lifespan(
         ConfigError, JoinError, StorageError: as ``join_async`` does, within ``startup_wait``.
             Later, a ``JoinTimeout`` begins another attempt. Any other error fails ``/livez``.
     """
-    from dynamokv.api.for_adapters.background import BackgroundAsyncNode  # not for a client
+    from dynamokv.api.for_adapters.background import BackgroundAsyncNode  # clients don't need it
 
     @asynccontextmanager
     async def run(app: Any) -> AsyncIterator[None]:

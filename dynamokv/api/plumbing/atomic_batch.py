@@ -89,7 +89,7 @@ def ask_all(
     now = scope.clock.monotonic
     until = now() + timeout
     tokens = _tokens(scope, action, len(names))
-    latest = scope.pending.latest
+    latest = scope.pending.latest  # by name, this thread's last write that is under way
     links = (reserved or scope.pending.link(names)).copy() if writes else {}
     try:
         request = _batch_of(calls, action, tokens, scope.budget_of(timeout))
@@ -168,12 +168,12 @@ def _batch_of(
 ) -> m.AtomicBatch:
     contents, expected, ttls_ms = zip(*calls.values(), strict=True)
     encoded = atomic.encode_calls(action, contents, expected, ttls_ms, tokens)
-    return m.AtomicBatch(0, 0, budget_ms, [*calls], encoded)
+    return m.AtomicBatch(id=0, version=0, budget_ms=budget_ms, names=[*calls], calls=encoded)
 
 
 def _reads(names: list[bytes], budget_ms: int) -> m.AtomicBatch:
     calls = atomic.encode_calls(Action.READ, [b""], [ANY_VERSION], [0], [NO_TOKEN]) * len(names)
-    return m.AtomicBatch(0, 0, budget_ms, names, calls)
+    return m.AtomicBatch(id=0, version=0, budget_ms=budget_ms, names=names, calls=calls)
 
 
 def _tokens(scope: Scope, action: Action, count: int) -> list[bytes]:

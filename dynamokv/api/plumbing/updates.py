@@ -96,6 +96,7 @@ def update(
     the call or the bucket has a ``ttl``."""
     refuse_single_use("update", change)  # it may run again, so it must not use up an iterator
     if type(default) not in PLAIN:
+        # A default must not be of a class that would be stored, and read back, as another class.
         refuse_lost_class(default, options.scope.serializer)
     now = options.scope.clock.monotonic
     seconds = options.budget_ms / 1000
@@ -125,9 +126,11 @@ def update(
             outcome = yield from _attempt(options, key, change, default, renew)
             if isinstance(outcome, Receipt):
                 return outcome
-            longest = limits.QUEUE_SECONDS if is_shed(outcome) else now() - began
+            # Pause for up to the time of a full queue if a member was overloaded, and otherwise for
+            # up to the time that the attempt took.
+            longest_pause = limits.QUEUE_SECONDS if is_shed(outcome) else now() - began
             # Seeded by the clock, so that a run in virtual time can be repeated.
-            yield capped(Random(began).random() * longest)
+            yield capped(Random(began).random() * longest_pause)
     finally:
         turn.leave()
 
@@ -279,4 +282,5 @@ def _has_changed(value: object, before: bytes, serializer: Serializer) -> bool:
         return False
     copy = decode_value(before, serializer)
     # An encrypting serializer never returns the same bytes twice: compare the values themselves.
-    return encoded(copy, serializer) == before or copy != value
+    is_deterministic = encoded(copy, serializer) == before
+    return is_deterministic or copy != value

@@ -53,6 +53,7 @@ class KeptFields:
     """The unknown fields of a key's values.
 
     Args:
+        kind: the type of the bucket's whole values, unlike the ``kind`` of a single object.
         merger: combines the values of a field that several siblings have. Without a merger, the
             value in the first sibling is used.
 
@@ -156,6 +157,7 @@ class _Pairing:
             return _fingerprint([it.plain[name]]) if it.is_item and name in it.plain else it
 
         def is_positional(it: StoredObject) -> bool:
+            # ``within`` has a parent's children by route: here, the items of the list of ``it``.
             lengths = {len(parent.within.get(it.route, ())) for parent in (old, new)}
             return len(lengths) == 1 and it.kind not in identifiers and IN_SET not in it.route
 

@@ -94,8 +94,8 @@ def choose(
     resolved: Mapping[str, Sequence[str]], port: int, known: Sequence[str] = ()
 ) -> OwnAddress | None:
     """The address of this member, given the IP addresses and ports that each seed stands for. None
-    if there is none yet. ``port`` is the port to use if this member is no seed; with 0, it uses the
-    port of the seeds."""
+    if there is none yet. ``port`` is the port to use if this member is no seed. By default it is 0
+    if all seeds were given with ports, and the member then uses the port of the seeds."""
     seed_addresses = sorted({address for of_seed in resolved.values() for address in of_seed})
     own = [address for address in seed_addresses if _is_own(address)]
     # All seeds are on this machine, and one runs already: this is a further member.

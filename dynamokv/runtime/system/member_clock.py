@@ -46,11 +46,11 @@ class MemberClock(SystemClock):
     _of_process: ClassVar[WeakValueDictionary[bytes, MemberClock]] = WeakValueDictionary()
 
     def __init__(self) -> None:
-        self._members: Callable[[], Collection[bytes]] = tuple
+        self._member_ids: Callable[[], Collection[bytes]] = tuple  # none until ``serve``
         self._highest_ms = 0  # the latest reading that was accepted
         self._resumed_ms = 0  # the time of the store's last run, if that is far ahead
         now_ms = time_ns() // 1_000_000
-        if why := self._accept(now_ms):
+        if why := self._accept_or_why_not(now_ms):
             raise ConfigError(f"a member cannot start, because {why}")
 
     def serve(self, state: NodeState) -> None:
@@ -58,7 +58,7 @@ class MemberClock(SystemClock):
         weak = ref(state)  # so that the core can be collected
         hybrid = state.hybrid
         self._of_process[state.node_id] = self
-        self._members = lambda: alive.ring.member_ids if (alive := weak()) else ()
+        self._member_ids = lambda: alive.ring.member_ids if (alive := weak()) else ()
         ceiling_ms = wall_ms_of(hybrid.ceiling)  # no time of an earlier run is later
         if ceiling_ms > self._highest_ms + hybrid.drift_max_ms:
             self._resumed_ms = ceiling_ms
@@ -72,23 +72,24 @@ class MemberClock(SystemClock):
         """The system's time if it is possible, and otherwise the time of the holdover."""
         now_ms = time_ns() // 1_000_000
         checked_ms, checked_at = self._checked
-        if 0 <= now_ms - checked_ms < TRUSTED_MS or not self._accept(now_ms):
+        if 0 <= now_ms - checked_ms < TRUSTED_MS or self._accept_or_why_not(now_ms) == "":
             return now_ms
         return checked_ms + int((self.monotonic() - checked_at) * 1000)
 
     def why_impossible(self) -> str:
         """What is wrong with the system's time, and the cure; empty if nothing is."""
         now_ms = time_ns() // 1_000_000
-        return "" if 0 <= now_ms - self._checked[0] < TRUSTED_MS else self._accept(now_ms)
+        is_trusted = 0 <= now_ms - self._checked[0] < TRUSTED_MS
+        return "" if is_trusted else self._accept_or_why_not(now_ms)
 
-    def _accept(self, now_ms: int) -> str:
+    def _accept_or_why_not(self, now_ms: int) -> str:
         """Accept a reading if it is possible, and return an empty text. Otherwise return why
         not."""
         was_set = self._highest_ms > UNSET_BEFORE_MS
         has_jumped = was_set and now_ms - self._highest_ms > YEAR_MS
         if not 0 <= now_ms <= WALL_MS_MAX:
             why = "timestamps reach from 1970 to 2500: set the clock"
-        elif has_jumped and not all(member in self._of_process for member in self._members()):
+        elif has_jumped and not all(member in self._of_process for member in self._member_ids()):
             why = "has jumped there: set the clock back, or restart the member if it is right"
         else:
             # The last accepted reading, and its monotonic time. A holdover continues from them.
@@ -103,5 +104,5 @@ class MemberClock(SystemClock):
     def _reached_ms(self) -> int:
         """The latest time that this process has shown to a member of the ring, or that the
         member's store has from an earlier run."""
-        clocks = self, *filter(None, map(self._of_process.get, self._members()))
+        clocks = self, *filter(None, map(self._of_process.get, self._member_ids()))
         return max(max(clock._highest_ms, clock._resumed_ms) for clock in clocks)

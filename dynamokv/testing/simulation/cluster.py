@@ -163,9 +163,9 @@ class Cluster:
             clock=machine.clock,
             rng=machine.random,
             clock_drift_max_ms=machine.clock_drift_max_ms,
-            forgot=engine.forgot,
+            forgot=engine.forgot,  # whether it has found writes missing when it was opened
         )
-        self._live(process, core)
+        self._bring_up(process, core)
         return process
 
     def member(self, name: str, **settings: Any) -> Process:
@@ -191,7 +191,7 @@ class Cluster:
         core = client_core(
             Settings(**given, seeds=seeds), clock=machine.clock, rng=machine.random, table=table
         )
-        self._live(process, core)
+        self._bring_up(process, core)
         return process
 
     def stop(self, process: Process) -> Machine:
@@ -329,6 +329,6 @@ class Cluster:
         for endpoint in filter(None, (process.endpoint, process.local_endpoint)):
             endpoint.network.silence(endpoint.address, silent=silent)
 
-    def _live(self, process: Process, core: Core) -> None:
+    def _bring_up(self, process: Process, core: Core) -> None:
         self.running[process.name] = process
         process.live(core, self.network.add(process.address, process))

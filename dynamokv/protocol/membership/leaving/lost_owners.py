@@ -92,7 +92,8 @@ def recover_command(contact: str, addresses: Iterable[str]) -> str:
 
 
 def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
-    """The next record, in which these partitions have a new version, and no lost owners."""
+    """The next record, in which these partitions have no lost owners. They get a new *version*,
+    which is the last epoch that has changed the owners that their quorums count."""
     epoch = record.epoch + 1
     versions = list(record.versions)
     for partition in partitions:
@@ -125,8 +126,9 @@ def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord
         remaining = ([owner for owner in group if owner in left] for group in groups)
         holders = next(filter(None, remaining), None)
         # All members that hold data stay owners, up to the most that a record allows in a region.
-        # If no member holds data, the partition starts empty on only ``safe_n`` members. The
-        # planner adds any further copies later, because it places them better.
+        # If no member holds data, the partition starts empty on only ``safe_n`` members, which
+        # is ``n`` but at most three. The planner adds any further copies later, because it places
+        # them better.
         most = record.owners_max if holders else record.safe_n
         parts = record.by_region(holders or left).values()
         owners[partition] = sum([part[:most] for part in parts], ())

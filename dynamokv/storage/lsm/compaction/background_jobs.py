@@ -462,7 +462,7 @@ class BackgroundJobs:
         self.trouble[kind] = outcome
         if os.strerror(errno.EDQUOT) in outcome.reason:
             self.quota_refusals += 1
-        if outcome.sync:
+        if outcome.sync:  # what has failed is a sync
             self._stop(f"fsync failed during a background {kind}: {outcome.reason}")
         elif failures == 0:
             _logger.warning(
