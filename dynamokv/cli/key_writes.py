@@ -50,7 +50,7 @@ def put_ordinary(bucket: Any, key: bytes, value: object, ttl_ms: int | None) -> 
         options = options._replace(ttl_ms=ttl_ms)
     elif old is not None:
         options = options._replace(ttl_ms=0, expires_ms=old.expires_ms)
-    ring.run(calls.put(options, key, value, None))
+    ring.run(calls.put(options, key, value, context=None))
 
 
 def put_atomic(bucket: AtomicBucket[Any], key: bytes, value: object, ttl_ms: int | None) -> None:
@@ -70,6 +70,7 @@ def put_atomic(bucket: AtomicBucket[Any], key: bytes, value: object, ttl_ms: int
         if ttl_ms is None:  # keep the time that is left; 0 stays 0, for no expiry
             ttl_ms = old.expires_ms and max(1, old.expires_ms - ring.clock.wall_ms())
         bucket_name = scope.prefix[1:]  # without the byte for its length
+        # ``is_lasting``: without an expiry, the parts stay even if nobody reads them.
         large = LargeBucket(ring.adapter_bucket(bucket_name), is_lasting=head.is_lasting)
         (large.evicting if head.is_evictable else large).put(key, value, ttl=ttl_ms / 1000 or None)
     if head is not None:
@@ -86,4 +87,4 @@ def delete_atomic(bucket: AtomicBucket[Any], key: bytes) -> bool:
 
 
 def _read(ring: Internals, key: bytes) -> AtomicDone:
-    return ring.run(ask(ring.scope, key, None, Action.READ))
+    return ring.run(ask(ring.scope, key, timeout=None, action=Action.READ))

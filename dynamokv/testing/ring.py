@@ -174,7 +174,7 @@ class Ring(Closing):
         )
         with self._run.busy():
             name = f"c{len(self._participants.clients) + 1}"
-            self._place(f"{name}:1", config)
+            self._place(f"{name}:1", config)  # a simulated address is the name, with port 1
             process = self.cluster.client(name, *config.nodes, **client_settings(config))
             session = SimulatedSession(self._run, process)
             client = SimulatedClient(session, scope_of(config, process.clock), config)
@@ -500,8 +500,8 @@ def _shown(sides: list[list[str]]) -> str:
 
 LATENCY_NS: Final = (100_000, 5_000_000, 4)
 """Latency of a message, as in a local network: 0.1 ms to 5 ms, and mostly below 1 ms. The latency
-is random, so each seed has its own order of events. The three numbers are the arguments of
-``Delay.set``."""
+is random, so each seed has its own order of events. The numbers are the least and the greatest
+latency, and the skew: 1 is uniform, and a larger one makes long latencies rarer."""
 
 COMMIT_NS: Final = (100_000, 10_000_000, 4)
 """Latency of an fsync: 0.1 ms to 10 ms, in the same form as ``LATENCY_NS``."""

@@ -30,7 +30,8 @@ def await_change(
     scheduler: Scheduler, scope: Scope, key: str, seen: int, seconds: float, future: Future
 ) -> None:
     """Set the future to True once the key has another version than ``seen``, or once ``seconds``
-    have passed. Set it to False if the watch fails. Any thread may call this function."""
+    have passed. Set it to False if the watch fails, so that the caller pauses before it reads the
+    key again. Any thread may call this function."""
 
     def join() -> None:
         # ``scheduler.parts`` is a registry of objects that the whole process shares, keyed by
@@ -59,7 +60,7 @@ class _Wait:
     def add(self, future: Future, seconds: float) -> None:
         self._waiting[future] = None
         if seconds < math.inf:
-            wake = partial(self._wake, future, should_read=True)
+            wake = partial(self._wake, future, read_at_once=True)
             self._waiting[future] = self._watcher.scheduler.call_later(seconds, wake)
 
     def done(self) -> bool:
@@ -71,12 +72,12 @@ class _Wait:
         del self._watcher.scheduler.parts[_Wait][self._name]
         self._watcher.close()
         for future in list(self._waiting):
-            self._wake(future, should_read=not isinstance(result, DynamoKVError))
+            self._wake(future, read_at_once=not isinstance(result, DynamoKVError))
 
-    def _wake(self, future: Future, *, should_read: bool) -> None:
+    def _wake(self, future: Future, *, read_at_once: bool) -> None:
         """Give a caller its result, and cancel its timer. Removing the future from ``_waiting``
         ensures that no caller is woken twice. Checking ``future.done()`` would not be enough,
         because the future of a thread does not look done while that thread is waking up."""
         if (timer := self._waiting.pop(future)) is not None:
             timer.cancel()
-        settle(future, should_read)
+        settle(future, read_at_once)

@@ -1,8 +1,11 @@
 """The proof that a class reads from every item the keys that an index by fields has for it.
 
-A class that reads other keys, as by a new default or validator, would miss items in its queries,
-and take a unique value twice. A sample cannot rule that out, because a single item is enough. So
-the class reads all items once, and then those that other writers have noted (``index_readers.py``).
+The *class* is the application's type for the items of a bucket (``type=``), such as a dataclass. If
+the index has an item under "Ann", and a new validator turns that field into "ann", the class *reads
+another key* from the item. A new default can do the same. Such a class would miss items in its
+queries, and take a unique value twice. A sample cannot rule that out, because a single item is
+enough. So the class reads all items once, and then those that other writers have noted
+(``index_readers.py``).
 
 Classes that read the indexed fields alike have the same *reading*, and share one proof. The proof's
 state is stored in the ring as a *reader*, which has the cursor of the *pass* over all items. All
@@ -100,7 +103,7 @@ class ClassProof:
             # values either, so no notes are needed, and the pass keeps its cursor in memory.
             reader = self._new
             while reader.cursor is not None:
-                if reader.passed:
+                if reader.passed:  # the number of items checked so far
                     yield from pace(reader.passed)
                 reader, _ = yield from self._step(session, check, reader)
             return (yield from self._key.read(self._stored))

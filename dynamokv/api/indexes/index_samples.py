@@ -39,16 +39,18 @@ def sample(
     - The first has the items that the sampled entries point at, each with such an entry.
     - The second has the stored contents of those items, and of the directly sampled items.
     """
+    # The entries are items of an ordered bucket (``of_items``), and their keys begin with ``stem``.
     names = yield from _some_names(session, Pages(entries.scope, entries.stem, of_items=True), size)
     pointers = yield from contents_by_name(session, entries.scope, names)
-    listed = {entries.item_in(content): entry for entry, content in pointers.items()}
-    others = yield from _some_names(session, Pages(entries.items.of_any_kind()), size)
+    entry_of = {entries.item_in(content): entry for entry, content in pointers.items()}
+    item_names = yield from _some_names(session, Pages(entries.items.of_any_kind()), size)
     if counterexample := entries.items.catalogs.counterexamples.get(entries.stem):
         item, entry = counterexample
-        others.append(item)
+        item_names.append(item)
         if entry:
-            listed[item] = entry
-    return listed, (yield from contents_by_name(session, entries.items, [*listed, *others]))
+            entry_of[item] = entry
+    contents = yield from contents_by_name(session, entries.items, [*entry_of, *item_names])
+    return entry_of, contents
 
 
 def remember_counterexample(entries: IndexEntries, item: bytes, entry: bytes | None = None) -> None:

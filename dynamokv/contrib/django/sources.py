@@ -204,8 +204,8 @@ class Configured(Source):
         # The handle is not connected yet. This is the policy that opens it, and says when it has.
         self._opening = cast("LazyOpening", lazy_opening(self.handle))
         has_peers = isinstance(config, NodeConfig) and config.shared is True and bool(config.seeds)
-        self._lacks_entry = has_peers and process.lacks_entry()
-        if self._lacks_entry:
+        self._lacks_installed_app = has_peers and process.lacks_entry()
+        if self._lacks_installed_app:
             log.warning(NO_ENTRY)
 
     def known_store(self) -> BlockingStore:
@@ -242,7 +242,7 @@ class Configured(Source):
             except JoinTimeout as error:
                 if process.migrates():
                     raise JoinTimeout(f"{error}. {_IN_MIGRATE}") from None
-                if not self._lacks_entry:
+                if not self._lacks_installed_app:
                     raise
                 raise JoinTimeout(f"{error}. Also {NO_ENTRY}") from None
         return self.handle
@@ -285,8 +285,8 @@ def _new_source(location: Any, options: dict[str, Any], live_in_tests: bool) -> 
     if isinstance(location, (list, tuple)) and len(location) == 1 and is_url(location[0]):
         location = location[0]
     if is_url(location):
-        config, of_url = load(location, options)
-        timeout = timeout or of_url
+        config, url_timeout = load(location, options)
+        timeout = timeout or url_timeout
     elif MEMBER_OPTIONS.isdisjoint(options):
         nodes = {"nodes": location} if location else {}
         config = ClientConfig.load(options.pop("config", None), **options | nodes)

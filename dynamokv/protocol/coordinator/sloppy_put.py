@@ -163,6 +163,7 @@ class SloppyPut(PutOp):
         tokens = request.contexts or [b""] * len(keys)
         for key, token in zip(keys, tokens, strict=True):
             if why := self._why_owner_needed(state, key, token):
+                # If only this region's owners count, the text also suggests a wider level.
                 return self._end(FailedCode.NO_COPY, within_region(state.ring, request.level, why))
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
         # An ordinary put without a context is repeated to replace the siblings that owners report.
@@ -275,7 +276,7 @@ class SloppyPut(PutOp):
                 return self._spread(state)
         if is_due:
             # Nobody was passed over, so go on waiting, and check again later.
-            self.silent_from = silent_at(state, self.deadline, ())
+            self.silent_from = silent_at(state, self.deadline, asked=())
         effects = super().on_timer(state, now)
         if self.stage is REPLICATE and now < self.silent_from:
             self.turn = min(self.turn, self.silent_from)

@@ -94,7 +94,8 @@ class WriteSet:
         self.errors: list[int] = []
         if PutError in map(type, made):
             self.errors = [it if isinstance(it, PutError) else 0 for it in made]
-        may_repeat_a_key = given and given[1:]  # only with several tokens
+        # A request may name a key twice only if it has a token for each of its keys.
+        may_repeat_a_key = given and given[1:]
         if self.errors or not made or may_repeat_a_key:
             # Drop the keys that have no record. If a key is repeated, keep only its last record,
             # which includes the earlier ones. That record goes to the position of the key's first

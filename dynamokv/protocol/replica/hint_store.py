@@ -176,8 +176,7 @@ class HintStore:
         was_refused: a write of hints has failed before this count. The count then returns one stray
             (a hint whose key has moved) at a time, because a small store may never have room to
             reassign them all at once.
-        doubtful: partitions with hints that could not be read in the last count. The name is
-            unrelated to ``doubt.py``.
+        doubtful: partitions with hints that could not be read in the last count.
         unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
             compare them.
         missed_ms: by owner, the wall time of the first write without a hint that it may still lack.
@@ -661,7 +660,8 @@ class HintStore:
         else:
             # The cursor names no partition, so the unreadable hints may belong to any of them.
             partitions = list(range(len(owners)))
-            begins = {row_keys.HINTS + owner + bytes(2) for row in owners for owner in row}
+            # Go on at the next target's first hint, that of partition 0.
+            begins = {row_keys.HINTS + owner + bytes(2) for ids in owners for owner in ids}
             end = min((begin for begin in begins if begin > self._cursor), default=_END)
         is_done = True
         try:

@@ -27,8 +27,8 @@ class Relay(NamedTuple):
     """A write of ordinary keys (``Replicate``) by the member ``coordinator``, which gets the
     answer. The receiver stores the records, and passes them on to the owners ``onward``. If
     ``is_regional`` is set, reads at ``QUORUM`` need not see the write. The write is then
-    acknowledged without waiting for the processes that cache the key under a read lease or a
-    loan."""
+    acknowledged without waiting for the processes that answer such reads from a cached copy of the
+    key: owners with a read lease, and other processes with a *loan* from an owner."""
 
     id: int
     version: int
@@ -80,7 +80,7 @@ def write_of(relay: AnyRelay) -> Replicating:
     """The reverse of ``relay_of``. A proposal of one key is an ``Accept``."""
     head = relay.id, relay.version, relay.budget_ms
     if isinstance(relay, Relay):
-        purpose = Purpose.REGIONAL if relay.is_regional else CALL
+        purpose = Purpose.REGIONAL if relay.is_regional else CALL  # ``CALL``: any other write
         return Replicate(*head, relay.keys, relay.records, purpose)
     if len(relay.keys) > 1:
         return atomic.AcceptAll(*head, relay.ballots, relay.keys, relay.records)

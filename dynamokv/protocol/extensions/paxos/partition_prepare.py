@@ -67,6 +67,7 @@ ROW_BYTES: Final = limits.BACKGROUND_ROW_BYTES // 2
 half the usual charge, because both sides only read the key."""
 
 BUDGET_MS: Final = round(RETRY_SECONDS * 1000)
+"""The time that an owner is given for each request."""
 
 _FIRST_NAME: Final = atomic_name(b"", b"")
 """Atomic keys sort after this name, and ordinary keys before it."""
@@ -180,7 +181,8 @@ class PartitionPrepares:
         return self._state.read_budget.paced("prepares", sends)
 
     def _require(self, _: Rpc[int], answer: RpcResult) -> None:
-        """Before a page is handled, have this member's rows of its keys fetched from the disk."""
+        """Before a page is handled, have this member's rows of its keys fetched from the disk.
+        Their *heads*, the versions without the values, are enough to compare them."""
         if type(answer) is Scanned:
             self._state.reader.working_set.require(answer.keys, heads=True)
 

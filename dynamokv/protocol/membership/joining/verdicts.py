@@ -22,7 +22,7 @@ A *site* is one deployment, with one cluster name. An *only member* is the sole 
     is_provisional       its ring was founded lately, only because no seed knew of another
     is_home              it runs at the address that its directory has recorded
     rejoins              its settings let it *give way*: set its store aside, and join as new
-    used_ms, started_ms  when the run before last used the directory; when this run began
+    used_ms, started_ms  when the previous run last used the directory; when this run began
 
 Between rivals that are different members, the first of the following criteria in which they differ
 decides who stays:
@@ -136,11 +136,12 @@ def _is_peer(me: Introduction, other: Introduction) -> bool:
 
 
 def _is_squatter(me: Introduction, other: Introduction) -> bool:
-    """Whether this is a new process that claims the address of the other."""
+    """Whether ``me`` is a new process that claims the address of ``other``."""
     return not me.ring and me.address == other.address and me.member != other.member
 
 
 def _fit(me: Introduction, other: Introduction) -> bool:
+    """Whether their settings let them be members of one ring."""
     return (me.partitions, me.n) == (other.partitions, other.n)
 
 
@@ -166,14 +167,14 @@ def _copy_rank(copy: Introduction) -> tuple[object, ...]:
     return copy.reach, copy.is_home, copy.epoch, -copy.started_ms, copy.run
 
 
-def _is_senior(other: Introduction, me: Introduction) -> bool:
-    """Whether the ring of ``other`` wins because it is older.
+def _is_senior(one: Introduction, rival: Introduction) -> bool:
+    """Whether the ring of ``one`` wins against that of ``rival`` because it is older.
 
     There is one exception. An only member that starts beside an established ring does not win by
     age, because it probably runs from a forgotten disk.
     """
-    is_forgotten = other.size == 1 and other.reach != Reach.SERVING and not me.is_provisional
-    return founded_ms(other.ring) < founded_ms(me.ring) and not is_forgotten
+    is_forgotten = one.size == 1 and one.reach != Reach.SERVING and not rival.is_provisional
+    return founded_ms(one.ring) < founded_ms(rival.ring) and not is_forgotten
 
 
 def _is_mistake(me: Introduction, other: Introduction) -> bool:

@@ -56,6 +56,7 @@ class StreamSource(Mechanism):
         self._incoming = incoming
         # By peer, the blocks that the store is reading.
         self._reading: Counter[bytes] = Counter()
+        # The handlers of requests that are served only if the sender agrees on who owns the data.
         self.gated = {
             blocks.AskStreams: self.offer,
             blocks.FetchBlock: self.on_fetch,

@@ -65,7 +65,7 @@ def _walk(file: TableFile, reason: str) -> Iterator[list[Row] | LostRange]:
 def _size_at(file: TableFile, offset: int) -> int:
     """Size of the piece at this offset, from its own length field; 0 if that is invalid."""
     try:
-        head = file.read_at(offset, PIECE_BYTES)
+        head = file.read_at(offset, PIECE_BYTES)  # only the piece's header
     except TableDamaged:
         return 0
     size = piece_bytes(head) if len(head) == PIECE_BYTES else 0

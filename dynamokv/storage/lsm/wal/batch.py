@@ -119,7 +119,8 @@ COPIED_BYTES_MAX: Final = 32 * KiB
 """Up to this size, copying a value for its checksum is faster than hashing it separately."""
 
 FIXED: Final = HEAD.size - RECORD_BYTES
-"""Size of a batch of one row, without its key and value."""
+"""Size of a batch of one row, without its key and value. ``RECORD_BYTES`` is the size of a record's
+header, from the checksum to the sequence."""
 
 _COVERED = Struct(">IBQIHI")  # the fields of ``HEAD`` that the checksum covers
 _CHECKSUM = Struct(">Q")

@@ -74,7 +74,8 @@ class SyncedMark:
 
     def advance(self, sequence: int) -> None:
         """Note that all records below this sequence are synced. Any thread may call. If the disk
-        refuses, the next call tries again."""
+        refuses, the next call tries again. While ``damaged`` is set, the mark stays as it is,
+        because this unsynced rewrite could lose the flag."""
         with self._lock, suppress(OSError):
             if sequence > self.sequence and not self.damaged:
                 with closing(self._files.open_append(self._path)) as file:
