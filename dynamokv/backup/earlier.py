@@ -87,7 +87,9 @@ class Earlier:
         # Collect the extents that ``find`` searches, newest backup first: all lists of the
         # interrupted backups, and then what the last backup has of the changed partitions.
         newer = [name for name in reversed(catalog.unfinished) if name > last]
-        extents = self._whole([name for backup in newer for name in catalog.lists_of(backup)])
+        extents = self._whole_extents(
+            [name for backup in newer for name in catalog.lists_of(backup)]
+        )
         if manifest is not None:
             # ``data`` has each data file's name and size, and the bytes of it that are needed.
             self._usable -= {
@@ -104,9 +106,9 @@ class Earlier:
                 if number not in self.unchanged:
                     extents += partition.extents
             if not partitions:  # a manifest of version 1
-                extents += self._whole([name for name, _ in manifest.lists])
+                extents += self._whole_extents([name for name, _ in manifest.lists])
         self.is_empty = not extents
-        self._entries = self._merged(extents)
+        self._entries = self._ascending_entries(extents)
         self._next = next(self._entries, None)
 
     def find(self, key: bytes, record: bytes) -> ListedKey | None:
@@ -158,7 +160,7 @@ class Earlier:
                 return name, manifest
         return "", None
 
-    def _whole(self, names: list[str]) -> list[Extent]:
+    def _whole_extents(self, names: list[str]) -> list[Extent]:
         """For each of these list files that exists, one extent that covers all its frames."""
         sizes = self._catalog.sizes
         start = frames.HEADER_BYTES
@@ -174,7 +176,7 @@ class Earlier:
             if present  # empty if the owners do not agree
             and saved.fingerprint == present
             and not 0 < saved.expires_ms <= wall_ms  # no key has expired
-            and all(map(self._may_refer_to, saved.needed))
+            and all(map(self._may_refer_to, saved.needed))  # the data files with its records
             and all(map(self._is_sound, saved.extents))
         }
 
@@ -184,7 +186,7 @@ class Earlier:
         except BackupDamaged, AccessDenied:
             return False  # reported when its keys are looked for
 
-    def _merged(self, extents: list[Extent]) -> Iterator[ListedKey]:
+    def _ascending_entries(self, extents: list[Extent]) -> Iterator[ListedKey]:
         """The keys of these extents, ascending. The extents may overlap, so a key is skipped unless
         it sorts after all keys that were yielded so far.
         """
@@ -214,8 +216,9 @@ def _surplus_files(manifest: BackupManifest) -> set[str]:
     """If a backup refers to too many others, the files of those from which it needs the fewest
     bytes."""
     needed = Counter[str]()
-    for name, _, size in manifest.data:
-        needed[name.partition("/")[0]] += size
+    for name, _, needed_bytes in manifest.data:
+        backup = name.partition("/")[0]
+        needed[backup] += needed_bytes
     if len(needed) <= REFERRED_MAX:
         return set()
     kept = dict(needed.most_common(REFERRED_MAX // 2))

@@ -61,6 +61,7 @@ class SavedBucket:
 
     def items(self, prefix: Key = "") -> Iterator[tuple[str | bytes, Any]]:
         """The keys that begin with ``prefix``, with their values. Only ordered items are sorted."""
+        # ``PagedIterator`` takes pages, and yields their results. Here each page has one result.
         return PagedIterator(
             [(shown(own_key(row[0])), value)]
             for row in self._rows(prefix)
@@ -114,22 +115,24 @@ class SavedRing(SavedBucket):
         self, name: Key, *, resolver: ResolverName | Resolver | None = None, type: object = None
     ) -> SavedBucket:
         """An ordinary bucket. ``resolver`` and ``type`` are those of ``kv.bucket``."""
-        # Here and below, None inherits a setting such as the ttl, and False is for ``evict``.
-        scope = self._scope.within(name, resolver, None, None, None)
-        return SavedBucket(self._reader, scope.for_values(False, type), _ordinary)
+        scope = self._scope.within(name, resolver, ttl=None, consistency=None, timeout=None)
+        return SavedBucket(self._reader, scope.for_values(evict=False, annotation=type), _ordinary)
 
     def atomic(self, name: Key = "", *, type: object = None) -> SavedBucket:
         """An atomic bucket. Large cache values, which are stored in parts, are read whole."""
-        scope = self._scope.atomic(name, None, None)
-        return SavedBucket(self._reader, scope.for_values(False, type), _atomic)
+        scope = self._scope.atomic(name, ttl=None, timeout=None)
+        return SavedBucket(self._reader, scope.for_values(evict=False, annotation=type), _atomic)
 
     def sets(self, name: Key) -> SavedBucket:
         """The sets of a bucket. Each value is a ``set``."""
-        return SavedBucket(self._reader, self._scope.within(name, None, None, None, None), _set)
+        scope = self._scope.within(name, resolver=None, ttl=None, consistency=None, timeout=None)
+        return SavedBucket(self._reader, scope, _set)
 
     def counters(self, name: Key) -> SavedBucket:
         """The counters of a bucket. Each value is an ``int``."""
-        scope = self._scope.within(name, "keep_all", None, None, None).counters()
+        scope = self._scope.within(
+            name, resolver="keep_all", ttl=None, consistency=None, timeout=None
+        ).counters()
         return SavedBucket(self._reader, scope, _count)
 
 

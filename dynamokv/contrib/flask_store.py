@@ -178,6 +178,7 @@ class Record:
     Attributes:
         version: the version of the atomic key; 0 if that key does not exist.
         age_seconds: the time since the session was saved or ended; infinite if that is unknown.
+            It is derived from the time to live, so a writer with a longer one can make it negative.
         ending: how the id ended; None while the session is live.
         successor: the id that replaced this one, if any.
         format_1: the entries in the ordinary bucket, for an id of format 1.
@@ -248,7 +249,7 @@ class SessionStore:
         if not entries:
             return ""
         id = ID_PREFIX + secrets.token_urlsafe(ID_BYTES)
-        self._replace(Record(id), {"entries": entries}, self._ttl)
+        self._compare_and_set(Record(id), {"entries": entries}, self._ttl)
         return id
 
     def save(self, opened: Record, edit: Edit) -> str | None:
@@ -337,12 +338,14 @@ class SessionStore:
         if self._is_fresh(record) and entries == record.entries:
             return True
         if record.format_1 is None:
-            return self._replace(record, {"entries": entries}, self._ttl)
+            return self._compare_and_set(record, {"entries": entries}, self._ttl)
         self._format_1.extend(record.id, self._ttl)
         if entries == record.entries:
             self._records.expire(record.id, self._ttl)
         else:
-            self._replace(record, {"entries": entries, "format_1": record.format_1}, self._ttl)
+            self._compare_and_set(
+                record, {"entries": entries, "format_1": record.format_1}, self._ttl
+            )
         return False
 
     def _is_fresh(self, record: Record) -> bool:
@@ -355,7 +358,7 @@ class SessionStore:
         successor = self.create(entries)
         try:
             tombstone = {"ended": ending.value, "successor": successor}
-            self._replace(record, tombstone, self._tombstone_ttl(record.id))
+            self._compare_and_set(record, tombstone, self._tombstone_ttl(record.id))
         except _Conflict:
             if successor:
                 self._records.delete(successor)
@@ -375,10 +378,10 @@ class SessionStore:
         request may have extended."""
         return self._ttl if id.startswith(ID_PREFIX) else 2 * self._ttl
 
-    def _replace(self, record: Record, fields: dict[str, Any], ttl: float) -> bool:
-        """Compare and set. A write with an unknown outcome is retried once, idempotently. That
-        write may have ended the id, and if this call raised, the browser would get no new cookie
-        and lose its session.
+    def _compare_and_set(self, record: Record, fields: dict[str, Any], ttl: float) -> bool:
+        """Replace ``record``, or raise ``_Conflict`` if it is outdated. A write with an unknown
+        outcome is retried once, idempotently. That write may have ended the id, and if this call
+        raised, the browser would get no new cookie and lose its session.
 
         Returns:
             Whether the first attempt was confirmed promptly.

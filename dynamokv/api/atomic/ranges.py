@@ -41,7 +41,13 @@ class AtomicRangePages(RangePages):
         self.expiries = {}
         # A listed key without a value gets the default ``GONE``, and ``_take_items`` drops it.
         found = yield from batches.batch_get(
-            session, self._scope, keys, GONE, None, expiries=self.expiries, known=known
+            session,
+            self._scope,
+            keys,
+            default=GONE,
+            timeout=None,
+            expiries=self.expiries,
+            known=known,
         )
         return self._take_items(keys, found)
 
@@ -78,7 +84,14 @@ def contents_of(
     """Those of the keys that exist, in their order, with their undecoded values. ``expiries``
     and ``known`` are as for ``batch_get``."""
     found = yield from batches.batch_get(
-        session, scope, keys, b"", None, decode=lambda _, it: it, expiries=expiries, known=known
+        session,
+        scope,
+        keys,
+        default=b"",
+        timeout=None,
+        decode=lambda _, content: content,
+        expiries=expiries,
+        known=known,
     )
     raise_for_page(scope.prefix, keys, found.errors)
     return {key: content for key, content in found.items() if content}

@@ -39,7 +39,8 @@ from dynamokv.util.backoff import Backoff
 COPIES_AT_ONCE: Final = limits.TRANSACTIONS_AT_ONCE
 COPY_BYTES: Final = limits.MiB
 """One transaction copies at most ``COPIES_AT_ONCE`` items, and takes no further item once it has
-``COPY_BYTES``. After each conflict, the next attempt takes half as many items."""
+``COPY_BYTES``. After each conflict, the next attempt takes half as many items. A transaction that
+fails halves the number for later ones too, and each that succeeds adds one again."""
 
 
 def checkpoint_of(feed: Feed) -> SharedCheckpoint:
@@ -102,6 +103,7 @@ class FeedCopy:
             if attempts:  # the last attempt may have lost because an item has changed
                 yield from space.read_all([*group])
             attempts += 1
+            # An item that was not read again counts as unchanged. The commit checks its version.
             unchanged = {name: it for name, it in group.items() if space.reads.get(name, it) == it}
             # Write each item back as it was read. The transaction then only locks the item, which
             # keeps its version.
@@ -109,7 +111,7 @@ class FeedCopy:
             space.writes = {**unchanged}
             space.feeds = {name: [self._feed] for name in unchanged}
             space.makes_copies = True  # the feed gets their present values, though none changes
-            return [*group], None
+            return [*group], None  # the result of the attempt, and no exception
 
         scope = self._feed.items
         try:

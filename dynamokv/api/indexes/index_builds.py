@@ -73,8 +73,9 @@ class IndexBuild(IndexCheck):
     """One caller's part in the build of an index, after it has raised the fence.
 
     From ``IndexCheck`` it has ``_stored``, the index as the catalog defines it; ``_entries``, which
-    derives the entries of an item; and ``_tally``, the counts for the report. ``_examine_all``
-    examines entries with ``_fault_of_entry``, or items with ``_fault_of_item``.
+    derives the entries of an item; and ``_tally``, which has the counts for the report, the
+    duplicates, and the odd items (``left_out``). ``_examine_all`` examines entries with
+    ``_fault_of_entry``, or items with ``_fault_of_item``.
 
     Attributes:
         last_entries: the entries of its latest step, which a concurrent drop may have missed.
@@ -179,7 +180,7 @@ class IndexBuild(IndexCheck):
         entries = self._entries
         yield from self._examine_all(self._checkpoint.adding, self._fault_of_entry)
         # A checkpoint with a position shows that some builder has reached the pass over the items.
-        # So that builder has already finished the following pass over the entries.
+        # So that builder has already finished the pass over the entries, below.
         if self._checkpoint.position:
             return True
         pages = Pages(entries.scope, entries.stem, of_items=True)
@@ -227,7 +228,7 @@ class IndexBuild(IndexCheck):
         for item, state in states.items():
             try:
                 wanted += [(entry, item) for entry in self._wanted(item, state.content)]
-            except errors.UsageError as error:
+            except errors.UsageError as error:  # the item is odd
                 self._tally.leave_out(item, str(error))
         return wanted
 
@@ -261,6 +262,8 @@ class IndexBuild(IndexCheck):
 
         tried = set[tuple[bytes, bytes]]()  # an attempt that has failed may have added its entry
         yield from each_of([partial(add, *it) for it in wanted], STEP_ITEMS, self._persist)
+        # The report counts the items that lacked an entry. The doubtful ones are left to
+        # ``_examine_all``.
         self._tally.counts["missing"] += len(added.keys() - doubtful)
         yield from self._examine_all([*doubtful], self._fault_of_item)
         if added:

@@ -219,6 +219,7 @@ class ReadersKey:
     def _announce(self, index: StoredIndex, record: IndexReaders) -> Call[None]:
         """Raise the fence to the record's version. If the index has no fence, none is raised: the
         missing fence is how ``create_index`` learns that writers have not updated the index."""
+        # The index has a fence if the bucket's fence has reached ``created``.
         if index.created <= fence_of(self._items) < record.version:
             yield from raise_fence(self._items, record.version)
             # If the bucket's last index or feed was dropped meanwhile, the fence has to go again.

@@ -102,7 +102,7 @@ _UNAVAILABLE: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.NO_COPY)
 _NOT_APPLIED: Final = (*_UNAVAILABLE, m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
 _NOT_READ: Final = (*_UNAVAILABLE, m.FailedCode.READ_FAILED)
 
-_sharing = threading.RLock()
+_sharing_lock = threading.RLock()
 """Held while changes become part of a write. It is reentrant, because a signal handler may change a
 set while its thread holds the lock.
 """
@@ -110,8 +110,8 @@ set while its thread holds the lock.
 
 @forks.in_child
 def _forget_parent() -> None:
-    global _sharing
-    _sharing = threading.RLock()
+    global _sharing_lock
+    _sharing_lock = threading.RLock()
 
 
 class _SetRead(NamedTuple):
@@ -209,11 +209,11 @@ class SetChange:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """End the call, so that no later write includes it. An error must not say that nothing was
         written if another caller, or an earlier attempt, may have sent this change."""
-        with _sharing:
+        with _sharing_lock:
             self._has_ended = True
         if (self._was_shared or self._retries) and isinstance(error, errors.DynamoKVError):
             detail = f"the change is part of a write that may take effect; its call ended: {error}"
-            # Before the detail come the replies needed, the replies got, and the failed replicas.
+            # Here and below, ``1, 0, ()`` means: one reply needed, none got, no replica to name.
             if isinstance(error, errors.ClosedError):
                 raise errors.ClosedDuringWrite(1, 0, (), detail) from error
             if not isinstance(error, errors.Indeterminate):
@@ -225,7 +225,10 @@ class SetChange:
         turn = _Turn(session.connection, self._name, self)
         try:
             if not turn.enter():
-                yield from turn.wait(TURN_SECONDS, lambda it: min(it, self._seconds_left() / 2))
+                # A caller ahead loses its turn after ``TURN_SECONDS``.
+                yield from turn.wait(
+                    TURN_SECONDS, capped=lambda seconds: min(seconds, self._seconds_left() / 2)
+                )
             if not self.is_written:
                 yield from self.run(turn.others)
                 if self._was_shared:
@@ -260,17 +263,17 @@ class SetChange:
                 self._prepare(read, others)
                 continue
             if put.uncertain and put.recent:
-                self._look_up(put, (yield from self._read(is_optional=True)))
+                self._avoid_second_add(put, (yield from self._read(is_optional=True)))
             yield from self._send(put)
 
     def _read(self, *, is_optional: bool) -> Call[_SetRead]:
         """Read the key. At a sloppy level, an optional read that fails returns ``_UNREAD``."""
         reply = yield m.GetRequest(
-            id=0,
+            id=0,  # ``id`` and ``version`` are filled in when the request is sent
             version=0,
             budget_ms=self._budget_ms(),
             level=self._options.level,
-            sealed=True,
+            sealed=True,  # also return the checksum that makes the context valid for a put
             names=[self._name],
         )
         if type(reply) is m.GetDone:
@@ -280,7 +283,7 @@ class SetChange:
             return _UNREAD
         raise error_of(reply)
 
-    def _look_up(self, put: _Put, read: _SetRead) -> None:
+    def _avoid_second_add(self, put: _Put, read: _SetRead) -> None:
         """Make sure that a put whose outcome is unknown does not add its items a second time."""
         found = _set_to_change(self._scope, read.record)
         ids = put.recent
@@ -330,18 +333,18 @@ class SetChange:
         """Make one attempt, and note its outcome in ``put``. A refusal for too many siblings counts
         only if no other attempt may have been applied."""
         request = put.request._replace(budget_ms=self._budget_ms())
-        with _sharing:
+        with _sharing_lock:
             if put.is_done or put.is_refused:
                 return
             put.uncertain += 1
         reply = yield request
         is_refused = type(reply) is m.PutDone and reply.errors == [m.PutError.SIBLINGS]
-        with _sharing:
+        with _sharing_lock:
             if is_refused or (type(reply) is m.Failed and reply.code in _NOT_APPLIED):
                 put.uncertain -= 1
             put.is_refused = is_refused and not put.uncertain
         if not is_refused:
-            receipt_in(reply, 0.0, request)  # raises for a failure
+            receipt_in(reply, duration=0.0, request=request)  # raises for a failure
             put.is_done = True
 
     @property
@@ -379,7 +382,7 @@ class SetChange:
                     raise
                 del changes[len(changes) // 2 :]
                 continue
-            with _sharing:
+            with _sharing_lock:
                 if all(change._needs_write for change in changes):
                     for change in changes:
                         change._put = put

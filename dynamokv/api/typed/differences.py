@@ -178,16 +178,17 @@ def _pairs(given: Any, back: Any) -> list[tuple[Path, Any, Any]] | None:
         if isinstance(given, Mapping):
             pairs += [((key,), part, back[key]) for key, part in given.items()]
         return pairs
-    return _state(given, back)
+    return _opaque_pairs(given, back)
 
 
-def _state(given: Any, back: Any) -> list[tuple[Path, Any, Any]] | None:
-    """``_pairs`` for a value that has neither fields nor items."""
+def _opaque_pairs(given: Any, back: Any) -> list[tuple[Path, Any, Any]] | None:
+    """``_pairs`` for a value that has neither fields nor items. An empty list says that the two
+    are the same, and None that they differ."""
     if _is_equal(given, back):
-        is_local = isinstance(given, (datetime, time)) and given.tzinfo is None
-        return None if is_local and given.fold != back.fold else []
+        is_naive = isinstance(given, (datetime, time)) and given.tzinfo is None
+        return None if is_naive and given.fold != back.fold else []
     kind: Any = type(given)
-    if kind.__eq__ is object.__eq__:
+    if kind.__eq__ is object.__eq__:  # ``==`` compares only the identity
         return [((), given.__getstate__(), back.__getstate__())]
     if hasattr(given, "tolist"):  # an array
         return [((), given.tolist(), back.tolist())]

@@ -75,6 +75,7 @@ class CacheLock:
     ) -> bool:
         """Take the lock, and return whether that succeeded. The arguments override those given to
         ``cache.lock``; ``token`` is used instead of a random token."""
+        # ``saturated`` turns an integer that is too large for a float into infinity.
         sleep = saturated(self.sleep if sleep is None else sleep)
         blocking = self.blocking if blocking is None else blocking
         seconds = self.blocking_timeout if blocking_timeout is None else blocking_timeout
@@ -97,7 +98,7 @@ class CacheLock:
         Raises:
             LockError: it was not acquired. ``LockNotOwnedError``: it has expired.
         """
-        token = self._acquired("release")
+        token = self._required_token("release")
         try:
             self.do_release(token)
         except LockNotOwnedError:
@@ -112,7 +113,9 @@ class CacheLock:
             LockNotOwnedError: it has expired, or has another token.
         """
         token = _encoded(expected_token)
-        while not self._bucket().delete(self.name, version=self._own("release", token).version):
+        while not self._bucket().delete(
+            self.name, version=self._read_owned("release", token).version
+        ):
             pass  # It has just expired, or another thread has extended it.
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
@@ -126,7 +129,7 @@ class CacheLock:
         if not self.timeout:
             raise LockError("cannot extend the lock: it has no timeout")
         while True:
-            entry = self._own("extend", self._acquired("extend"))
+            entry = self._read_owned("extend", self._required_token("extend"))
             ttl = additional_time + (0 if replace_ttl else entry.ttl or 0)
             if self._bucket().compare_and_set(self.name, entry.value, entry.version, ttl=ttl):
                 return True
@@ -158,13 +161,13 @@ class CacheLock:
             self.local.token = token
         return taken
 
-    def _acquired(self, verb: str) -> bytes:
+    def _required_token(self, verb: str) -> bytes:
         """This object's token, which it must have."""
         if (token := self._token) is None:
             raise LockError(f"cannot {verb} the lock: it was not acquired")
         return token
 
-    def _own(self, verb: str, token: bytes) -> AtomicEntry[Any]:
+    def _read_owned(self, verb: str, token: bytes) -> AtomicEntry[Any]:
         """The key of the lock, which must hold this token."""
         entry = self._bucket().read(self.name)
         if entry.value != token:

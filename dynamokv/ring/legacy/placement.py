@@ -10,8 +10,8 @@ it. From the start of a partition, a clockwise walk selects the first members th
 three exceptions:
 
 1. The owners are distinct members, spread evenly over as many distinct zones as there are.
-2. A member owns at most ``LOAD_FACTOR`` times its fair share, or the share rounded up if that is
-more.
+2. A member owns at most ``limits.LOAD_FACTOR`` times its fair share, or the share rounded up if
+that is more.
 3. The primary (the first owner) is chosen so that primaries are spread as evenly as copies. The
 others follow in walking order.
 

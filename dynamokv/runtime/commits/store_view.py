@@ -68,7 +68,7 @@ class StoreView:
     def __init__(self, engine: StorageEngine) -> None:
         self.engine = engine
         self.working_set: WorkingSet = WholeStore()
-        self._cache: DiskWorkingSet | None = None
+        self._cache: DiskWorkingSet | None = None  # ``working_set``, if ``read_through`` has set it
         self._heads = heads_of(engine)
         # Bound methods, without a wrapper: every read at every replica calls one.
         self.visible = self.cached = engine.get
@@ -76,7 +76,7 @@ class StoreView:
         self._walk = self._heads.walk
         self._gaps = Gaps()  # the ranges that are known to have no rows, which walks skip
         self.quarantined: Callable[[], Sequence[Range]] = (
-            engine.quarantined if isinstance(engine, Quarantines) else tuple
+            engine.quarantined if isinstance(engine, Quarantines) else tuple  # returns ()
         )
         self.staged: dict[bytes, bytes | None] = {}
         self.on_stage: Callable[[Staged], None] | None = None

@@ -120,9 +120,8 @@ class Runtime(ServedInLongRounds):
         self.table = table
         self.state = core.state
         self.closed = False
-        # Since when ``after_io`` holds messages back, and the time before which it holds none.
-        self._held_since: float | None = None
-        self._holds_from = -math.inf
+        self._held_since: float | None = None  # since when ``after_io`` holds messages back
+        self._no_holds_until = -math.inf
         self.before_close: BeforeClose | None = None
         self._link_check: LinkCheck | None = None
         self.background = Background(loop)
@@ -231,6 +230,7 @@ class Runtime(ServedInLongRounds):
             self.observer.close()
             self._leave_table()
             self.calls.close()
+            # The last quarter of the time is left for the waits that follow this shutdown.
             await self._shut_down(self.loop.time() + limits.CLOSE_SECONDS_MAX * 0.75)
 
     async def _shut_down(self, deadline: float) -> None:
@@ -317,7 +317,10 @@ class Runtime(ServedInLongRounds):
         """
         if self._held_since is not None:
             return
-        if len(self.calls.unanswered) < LOAD_CALLS or (now := self.loop.time()) < self._holds_from:
+        if (
+            len(self.calls.unanswered) < LOAD_CALLS
+            or (now := self.loop.time()) < self._no_holds_until
+        ):
             self.flush()
         else:
             self._held_since = now
@@ -353,7 +356,7 @@ class Runtime(ServedInLongRounds):
         if self._held_since is not None:
             now = self.loop.time()
             if (held := now - self._held_since) > HOLD_SECONDS:
-                self._holds_from = now + held / LONG_HOLDS_SHARE
+                self._no_holds_until = now + held / LONG_HOLDS_SHARE
         self.calls.round_ends = False
         self._held_since = None
         self.calls.end_round()  # passes the batched calls to the core

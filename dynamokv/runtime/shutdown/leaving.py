@@ -118,7 +118,7 @@ class MemberStop:
         self._member = member
         self._config = config
         self._program = program
-        self._request = DrainRequest(config.data_dir)
+        self._drain_request = DrainRequest(config.data_dir)
         self._permanently = config.leave_on_exit
         stored = member.core.life.stored_topology
         # A member is new unless its stored topology shows that it owns partitions, or has stepped
@@ -126,13 +126,14 @@ class MemberStop:
         established = stepped_aside(stored).union(*stored.owners) if stored else ()
         self._was_new = member.node_id not in established
         self._task: asyncio.Task[None] | None = None  # runs ``_drain`` or ``_at_shutdown``
-        self._hand_over_task: asyncio.Task[bool] | None = None  # runs the hand-over itself
-        self._has_acted = False  # for the present shutdown of the server
+        self._hand_over_task: asyncio.Task[bool] | None = None
+        self._has_tried_hand_over = False  # for the present shutdown of the server
         self._is_closing = False
         self._joins_with_others = False  # others have joined or left during its first join
         self._polled_at = monotonic()
         self._shutdown_seen_at = -math.inf  # when the last finished ``_at_shutdown`` began
         self._called_off_file = config.data_dir and config.data_dir.resolve() / CALLED_OFF
+        # Whether the last run has left that file. ``owner_of`` is None for a missing file.
         self._was_called_off = (
             self._called_off_file is not None and owner_of(self._called_off_file) is not None
         )
@@ -185,7 +186,7 @@ class MemberStop:
 
     def _poll(self) -> None:
         self._polled_at = monotonic()
-        is_drain_asked = self._request.acknowledge()  # whether the command waits for a result
+        is_drain_asked = self._drain_request.acknowledge()  # whether the command waits for a result
         if is_drain_asked:
             self._on_drain()
         if self._is_closing or (self._task is not None and not self._task.done()):
@@ -195,8 +196,8 @@ class MemberStop:
         elif is_stop_due(self._program):
             self._task = asyncio.create_task(self._at_shutdown())
         else:
-            self._has_acted = False
-            self._without_stop()
+            self._has_tried_hand_over = False
+            self._while_no_stop_is_due()
 
     async def _drain(self) -> None:
         """Hand over for the command ``drain``, and tell it the result."""
@@ -208,15 +209,15 @@ class MemberStop:
             elif len(self._member.state.ring.member_ids) > 1:
                 result = "failed"
             self._end_wait_for_join()
-        self._request.answer(result)
+        self._drain_request.answer(result)
 
     async def _at_shutdown(self) -> None:
         """Hand over at a server's shutdown. ``_poll`` repeats this until a hand-over was tried. The
         first call may be too early: the member may not have been admitted to the ring yet, or other
         processes may still use it."""
         began = monotonic()
-        if not self._has_acted:
-            self._has_acted = await self.hand_over_if_it_ends()
+        if not self._has_tried_hand_over:
+            self._has_tried_hand_over = await self.hand_over_if_it_ends()
         self._shutdown_seen_at = began
         self._end_wait_for_join()
 
@@ -226,10 +227,9 @@ class MemberStop:
         if life.phase is Phase.LEFT or (self._was_new and life.could_serve):
             self._member.on_ready()  # as if the core had reported that it is ready
 
-    def _without_stop(self) -> None:
-        """Called while nothing says that the host stops. A member that has left returns to the ring
-        when that is due. If a member that once gave up its join has now joined, the file
-        ``CALLED_OFF`` is deleted."""
+    def _while_no_stop_is_due(self) -> None:
+        """A member that has left returns to the ring when that is due. If a member that once gave
+        up its join has now joined, the file ``CALLED_OFF`` is deleted."""
         member = self._member
         if member.core.life.phase is Phase.LEFT:
             if self.returns_at is not None and monotonic() > self.returns_at:
@@ -290,10 +290,10 @@ class MemberStop:
     async def _hand_over(self, *, is_guess: hand_over.IsGuess) -> bool:
         """Hand over, or wait for the hand-over that has begun."""
         if self._hand_over_task is None or self._hand_over_task.done():
-            self._hand_over_task = asyncio.create_task(self._call_member(is_guess=is_guess))
+            self._hand_over_task = asyncio.create_task(self._run_hand_over(is_guess=is_guess))
         return await asyncio.shield(self._hand_over_task)
 
-    async def _call_member(self, *, is_guess: hand_over.IsGuess) -> bool:
+    async def _run_hand_over(self, *, is_guess: hand_over.IsGuess) -> bool:
         if self._leaves_permanently() and not self._permanently:
             self._call_off_join()
         self.returns_at = math.inf if self._permanently else None
@@ -311,7 +311,7 @@ class MemberStop:
     def _call_off_join(self) -> None:
         """Leave permanently without ``leave_on_exit``, and note that for the next start."""
         self._permanently = True
-        self._was_called_off = False
+        self._was_called_off = False  # or ``_while_no_stop_is_due`` could delete the new file
         if self._called_off_file is not None:
             with suppress(OSError):  # the next start then asks for an empty directory
                 os.close(open_private(self._called_off_file, os.O_WRONLY))

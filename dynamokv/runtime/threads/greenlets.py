@@ -37,6 +37,7 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     greenlet = sys.modules["greenlet"]
     current = greenlet.getcurrent()
     _swap_loops_at_switches(current.parent)
+    # Set the application's loop and task aside, so that this greenlet begins without any.
     _other_loop[current] = None, None
     _swap(current)
     selector = selectors.DefaultSelector()

@@ -5,7 +5,8 @@ A partition's *horizon* is a time below which its owners have every write, so th
 can be dropped. Its first owner, the *driver*, raises it in a *round* of several steps.
 
 In each message, ``epoch`` is that of the sender's topology. Times are those of the hybrid clock. An
-answer repeats the ``id`` of its request.
+answer repeats the ``id`` of its request. A ``Parallel`` list has one item for each of the
+``partitions``. ``Bulk`` is an integer that counts towards the size of the message.
 """
 
 from __future__ import annotations

@@ -102,6 +102,7 @@ class LazySession(Access):
         return runtime.latencies if (runtime := self.peek()[1]) else None
 
     def parts(self) -> dict[type[Any], Any]:
+        """The connection's singletons, such as its ``WatchedKeys``, by class; empty unless open."""
         with ignoring(ClosedError):
             return self.policy.choose().parts() if self.opened else {}
         return {}

@@ -56,7 +56,11 @@ def whole_number(name: str, given: Any, *, may_be_negative: bool = True) -> int:
 
 
 class CollectionCache(DynamoCache):
-    """Reads and changes collections, for the subclasses that have the commands of Redis."""
+    """Reads and changes collections, for the subclasses that have the commands of Redis.
+
+    ``kind`` is the type of the collection, such as ``SET`` or ``HASH``. ``version`` is Django's
+    cache version, which is a part of the key's name.
+    """
 
     _encoding: RedisEncoding
 

@@ -139,13 +139,13 @@ class RememberedAddresses:
             self._met.update(addresses)
             # One match shows that the settings name the remembered ring, and confirms all.
             if not self.unconfirmed.isdisjoint(self._met):
-                self._keep(())
+                self._set_unconfirmed(())
 
     def on_caller(self, address: str) -> None:
         """The process at this address has connected to this member."""
         if self.unconfirmed:
             self._met.add(address)
-            self._keep(self.unconfirmed - {address})
+            self._set_unconfirmed(self.unconfirmed - {address})
 
     def on_original_absent(self, address: str) -> None:
         """No process with this member's id answers at its recorded address."""
@@ -154,7 +154,9 @@ class RememberedAddresses:
             # The recorded address is confirmed too if another member of the ring has answered
             # there, as happens when containers swap addresses.
             self._met |= self.stand_ins
-            self._keep(self.unconfirmed - self.stand_ins - ({address} & self.sightings.keys()))
+            self._set_unconfirmed(
+                self.unconfirmed - self.stand_ins - ({address} & self.sightings.keys())
+            )
 
     def on_answer(self, address: str, me: Introduction, other: Introduction) -> None:
         """A process at an unconfirmed address has introduced itself as ``other``; ``me`` is this
@@ -167,7 +169,7 @@ class RememberedAddresses:
         if other.ring != me.ring or not other.cluster:
             self.sightings.pop(address, None)
         elif is_led_to and (other.epoch, other.lineage) == (me.epoch, me.lineage):
-            self._keep(self.unconfirmed - {address})
+            self._set_unconfirmed(self.unconfirmed - {address})
         else:
             self.sightings[address] = other
 
@@ -188,7 +190,9 @@ class RememberedAddresses:
 
         The caller must close the links to those addresses in the same step.
         """
-        self._keep(self.unconfirmed.intersection(addresses_of(self._state.ring.topology).values()))
+        self._set_unconfirmed(
+            self.unconfirmed.intersection(addresses_of(self._state.ring.topology).values())
+        )
 
     def rows(self) -> list[Row]:
         """What has to be stored in one batch with a record."""
@@ -206,13 +210,14 @@ class RememberedAddresses:
         self._has_row = False
         return [Write(self._state.reader.stage(rows))]
 
-    def _keep(self, unconfirmed: Iterable[str]) -> None:
-        """Leave only these addresses unconfirmed."""
+    def _set_unconfirmed(self, unconfirmed: Iterable[str]) -> None:
+        """Leave only these addresses unconfirmed, and drop the sightings at all others."""
         self.unconfirmed = {*unconfirmed}
         self.sightings = {at: it for at, it in self.sightings.items() if at in self.unconfirmed}
 
 
 def _row(key: bytes, addresses: set[str]) -> Row:
+    """The row that stores these addresses, or deletes the key if there are none."""
     return key, " ".join(sorted(addresses)).encode() or None
 
 
