@@ -64,7 +64,7 @@ class IndexForecast:
     def _written(self) -> WrittenNames:
         """The items that would be written, and the entries that they need in unique indexes. An
         item's name maps to the same name. An entry's name maps to the name of the item that needs
-        the entry."""
+        the entry. ``update(names, values)`` adds to such a map, and ``record_of`` looks up."""
         return WrittenNames()
 
     @cached_property
@@ -75,18 +75,19 @@ class IndexForecast:
     def load_indexes(self, buckets: set[bytes]) -> None:
         """Read the catalogs of these buckets, before their keys are noted."""
         for bucket in sorted(buckets - self._by_fields.keys()):
-            scope = self._scope.atomic(bucket, None, None)
+            scope = self._scope.atomic(bucket, ttl=None, timeout=None)
             self._by_fields[bucket] = []
             if is_tracked(catalog := self._pace.run(partial(load, scope))):
                 self._tracked.add(bucket)
-            for index in living(catalog):
+            for index in living(catalog):  # those that are not being dropped
                 if index.definition:  # An index by a function has none.
                     entries = IndexEntries(index.definition, scope)
                     # What the ring has recorded about the classes that read this index.
                     classes = self._pace.run(
                         partial(ReadersKey(entries.items, index.name).read, index)
                     )
-                    self._by_fields[bucket].append((entries, ClassRules(entries, None, classes)))
+                    rules = ClassRules(entries, reading=None, record=classes)
+                    self._by_fields[bucket].append((entries, rules))
                 else:
                     self._by_function[bucket] = index.name
 

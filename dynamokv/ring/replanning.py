@@ -113,7 +113,7 @@ class Replanning:
         yield
         for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
             if move is not None and move.phase is MovePhase.JOINT:
-                continue
+                continue  # Its next owners already count in quorums, so the move is not replaced.
             before = owners if move is None else move.next_owners
             following = planned.get(partition, before)
             # A partition that has to shrink does so in place of its planned move.
@@ -158,8 +158,8 @@ class Replanning:
         for partition, chosen in planned.items():
             owners = record.owners[partition]
             # An owner that is away keeps its place, if the others are a quorum without it.
-            others = [owner for owner in owners if owner in avoided and owner not in chosen]
-            following = (*chosen, *others)[: self.placed_n]
+            away = [owner for owner in owners if owner in avoided and owner not in chosen]
+            following = (*chosen, *away)[: self.placed_n]
             if not _has_quorum(following, self.presence.up):
                 following = tuple([owner for owner in chosen if owner not in avoided])
             loses_owner = not self.departing.isdisjoint(owners)
@@ -246,7 +246,8 @@ class Replanning:
         return shrinks_while_serving and not _has_quorum(following, self.present)
 
     def _has_sources(self, owners: Owners) -> bool:
-        """Whether the owners that are up have every acknowledged write among them."""
+        """Whether the owners that are up have every acknowledged write among them. Half of
+        the owners are enough, because each majority includes one of them."""
         return 2 * len(self.presence.up.intersection(owners)) >= len(owners)
 
 

@@ -146,7 +146,7 @@ class QueueReader:
                 stamps = [it.stamp for it in (*self._read, *self._undeleted.copy())]
                 self._start = max(self._start, min([floor, *stamps]))
             if has_to_list and not first:
-                yield from self._rest()
+                yield from self._tidy_empty_queue()
         self.is_behind = self._has_more
         return bool(self._chosen)
 
@@ -228,7 +228,7 @@ class QueueReader:
                 self._read.pop(name, None)
         return saved.applied
 
-    def _rest(self) -> Call[None]:
+    def _tidy_empty_queue(self) -> Call[None]:
         """Tidy up an empty queue. If it stays quiet, raise the floor past its tombstones, so that
         later listings can skip them."""
         yield from self.tidy()
@@ -295,7 +295,7 @@ class QueueReader:
         keys = [key for parts in unread.values() for key in parts]
         rows: dict[bytes, Any] = {}
         for at in range(0, len(keys), limits.BATCH_ITEMS_MAX):
-            reads = dict.fromkeys(keys[at : at + limits.BATCH_ITEMS_MAX], PLAIN)
+            reads = dict.fromkeys(keys[at : at + limits.BATCH_ITEMS_MAX], PLAIN)  # no options
             found = all_done((yield from ask_all(ask, self._scope, reads, Action.READ, None)))
             rows |= {
                 key: cbor2.loads(it.content[len(VALUE) :])
@@ -305,7 +305,8 @@ class QueueReader:
         for name, parts in unread.items():
             if all(it in rows for it in parts):
                 # A large record is split over several keys. Each key holds a list of versions and a
-                # piece of the data, but the list is empty in all keys except the first.
+                # piece of the data, but the list is empty in all keys except the first. A third
+                # element, which marks a record that has only deletes, is not needed here.
                 values = [rows[it] for it in parts]
                 versions, *_ = values[0]
                 fields = cbor2.loads(b"".join([data for _, data, *_ in values]))

@@ -83,7 +83,8 @@ class RecordName(NamedTuple):
         size, changes: the bytes of its encoded changes, and their number.
         sample_bits: 0 if the record has no sample. Otherwise the sample of the record stands for
             ``2**sample_bits`` bytes of the backlog.
-        is_copy: its changes are copies of existing items.
+        is_copy: its "changes" are the present values of existing items, which ``create_feed`` adds
+            to a new feed.
     """
 
     stamp: int
@@ -211,7 +212,7 @@ class FeedQueue:
 
 
 class Feed:
-    """The keys of one feed of the bucket with the settings ``items``.
+    """The keys of one feed. ``items`` has the settings of the bucket whose changes it delivers.
 
     Attributes:
         stored: its name, id, state and options, as the bucket's list of feeds has them.
@@ -227,14 +228,14 @@ class Feed:
         self.stored = stored
         self.is_kept = stored.is_kept
         self.stamps = StampClock(items.clock)
-        rows, stem = place_of_feeds(items, stored.name)
+        all_feeds, stem = place_of_feeds(items, stored.name)
         stem += f"{stored.id:0{ID_DIGITS}x}"
-        self.scope = rows.of_all_buckets()
+        self.scope = all_feeds.of_all_buckets()
         self.queues = [
-            FeedQueue(rows.ordered(f"{stem}{number // QUEUES_TOGETHER}"), number)
+            FeedQueue(all_feeds.ordered(f"{stem}{number // QUEUES_TOGETHER}"), number)
             for number in range(stored.queues)
         ]
-        self.roster = rows.ordered(f"{stem}0").name("roster")
+        self.roster = all_feeds.ordered(f"{stem}0").name("roster")
         self.channel = name_of(FEED_BUCKET, stem.encode())
 
     def queue_of(self, item: bytes) -> FeedQueue:
@@ -273,8 +274,9 @@ class Feed:
 def place_of_feeds(items: Scope, name: str) -> tuple[Scope, str]:
     """The settings of the bucket of all queues, and the prefix of the partition keys of all feeds
     with this name. A feed's id follows that prefix."""
-    rows = catalogs_of(items)._replace(prefix=atomic_name(FEED_BUCKET, b""))
-    return rows, sort_key(shown(split_name(items.prefix)[0]), name)
+    # It has the settings of the other internal bucket, that of the catalogs, under its own name.
+    all_feeds = catalogs_of(items)._replace(prefix=atomic_name(FEED_BUCKET, b""))
+    return all_feeds, sort_key(shown(split_name(items.prefix)[0]), name)
 
 
 def delete_keys(scope: Scope, names: list[bytes]) -> Call[None]:

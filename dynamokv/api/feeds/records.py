@@ -4,7 +4,8 @@ If a writer added its change after the commit, a crash in between would lose the
 changes are written by the same transaction as the items. A *record* has the changes of one commit
 for one queue of a feed, and its name begins with a time, its *stamp*. A queue's *floor* is the
 least stamp that may still commit. The feed's consumers, its *followers*, raise the floor as they
-read.
+read. A new feed can also be given the existing items: a commit that ``makes_copies`` changes no
+item, and records their present values.
 
 A commit *holds* (locks) its keys before it decides. Its steps, with the methods of this file::
 
@@ -84,7 +85,8 @@ class _NewRecord:
         contents = {}
         for at, key in enumerate(self.keys):
             part = self.data[at * PART_BYTES : (at + 1) * PART_BYTES]
-            contents[key] = KeyCopy(1, VALUE + cbor2.dumps([[] if at else versions, part, *mark]))
+            content = VALUE + cbor2.dumps([[] if at else versions, part, *mark])
+            contents[key] = KeyCopy(version=1, content=content)
         return contents
 
 
@@ -107,7 +109,7 @@ class CommitRecords:
                 continue
             changes = self._changes_of(item)
             for feed in feeds if changes else ():
-                if feed.is_kept:  # false once the feed has been given up
+                if feed.is_kept:  # false once the feed was given up because of its backlog
                     queue = feed.queue_of(item)
                     # Writes of one commit may have loaded the bucket's list of feeds separately,
                     # and so have different objects for one queue. The floor's name identifies it.
@@ -116,6 +118,7 @@ class CommitRecords:
                     for change in changes:
                         by_queue[queue.floor].add(item, *change)
         self._records = [*by_queue.values()]
+        # The key that lists a feed's followers, its ``roster``, identifies the feed likewise.
         self._feeds = {it.feed.roster: it.feed for it in self._records}
         self.keys = {key for it in self._records for key in it.finish(is_copy=space.makes_copies)}
         space.writes |= dict.fromkeys(self.keys, KeyCopy(version=1))

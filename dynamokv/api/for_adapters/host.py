@@ -26,9 +26,10 @@ Rules:
       the guest is a client of the seeds. So a guest never joins a ring, which would be left with a
       dead member when the command ends.
     - As an exception, a guest runs the member itself if the ring has no other host, as on a laptop.
-    - A client has no ``address``, ``node_id`` or status of its own. So a guest that is asked about
-      its member becomes a server. Django's guests may not become servers in this way, so the
-      adapter hands out a ``Client`` for a guest that uses the seeds.
+    - A client has no ``address``, ``node_id`` or status of its own. So if a guest that uses the
+      seeds is asked about its member, it becomes a server, provided that it was made with
+      ``last_resort``. Otherwise it raises ``JoinTimeout``. Django's guests are made without that
+      option, so the adapter hands out a ``Client`` for a guest that uses the seeds.
 """
 
 from __future__ import annotations

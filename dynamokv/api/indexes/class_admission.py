@@ -66,7 +66,8 @@ class ClassAdmission:
             may proceed.
         is_proven: the class may rely on the index, without a call of ``prove``.
         proofs_begun: how many calls of ``prove`` have begun.
-        latest_proof: the number of the latest of these calls that has succeeded.
+        latest_proof: the number of the latest of these calls that has succeeded. With these two, a
+            waiting caller can tell that a proof which began after its own call has done its work.
     """
 
     def __init__(self, entries: IndexEntries, stored: StoredIndex) -> None:
@@ -110,8 +111,9 @@ class ClassAdmission:
                 kinds = sampled | {path: it for path, it in kinds.items() if it}
             rules = ClassRules(self._entries, reading, record)
             self.problem = rules.problem_with(kinds)
-            # An older class, which has ``lost`` an indexed field, must not be recorded. Nor must a
-            # class that has ``renamed`` one.
+            # ``lost`` has the indexed fields that the recorded class declares and this one does
+            # not, and ``renamed`` those of them for which this class has a new field instead. A
+            # class with either must not replace the recorded one, except as the docstring says.
             is_older = bool(rules.lost) and not is_creator
             may_record = not (self.problem or rules.renamed or is_older)
             # ``members`` are the names of a class's fields, and ``lacking`` are the indexed fields

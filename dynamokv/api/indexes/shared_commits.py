@@ -178,6 +178,8 @@ class SharedWrite:
         # The first byte of a storage name tells how long its bucket's prefix is.
         bucket_prefix = self.item[: self.item[0] - TO_PREFIX_BYTES]
         turn.enter(bucket_prefix, self.loop)
+        # ``patience`` is how long the leader ahead may keep its turn. In a queue that is short
+        # enough for one commit, it is lowered from its much longer default.
         if len(turn.offers()) < limits.TRANSACTIONS_AT_ONCE:
             turn.patience = TURN_SECONDS
         return turn
@@ -389,7 +391,7 @@ class SharedCommit:
                 if name in failed:
                     writes[0].goes_alone = True
                 elif name not in space.reads and name not in space.writes:
-                    writes[0].blocked_by = name
+                    writes[0].blocked_by = name  # ``read_all`` skips keys that others hold
                 elif name := self._apply_in_order(writes):
                     missed[item] = name
 
@@ -441,7 +443,7 @@ class SharedCommit:
             return
         self._may_commit = False
         for write in self._firsts:
-            write.goes_alone |= write.item == commit.lost_at
+            write.goes_alone |= write.item == commit.lost_at  # the first key it could not hold
 
     def may_commit(self) -> bool:
         """Whether to commit, which is asked once all keys are held. From then on, a caller that
@@ -489,7 +491,8 @@ def _leaving_at_pause[T](turn: TransactionTurn, call: Call[T]) -> Call[T]:
 
 
 def _to_repeat(step: Any) -> Any:
-    """The reply after which a call sends these requests again, with the same tokens."""
+    """The reply after which a call sends these requests again, with the same tokens. A step
+    is a request (a tuple), a list of steps, or a pause or wait, whose reply is None."""
     if type(step) is list:
         return [*map(_to_repeat, step)]
     return _SEND_AGAIN if isinstance(step, tuple) else None

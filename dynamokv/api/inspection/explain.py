@@ -84,6 +84,7 @@ def _read_here(
     scope = store._scope
     process = store._session.running()
     level = Consistency.QUORUM if is_atomic_name(name) else scope.level
+    # Whether the ring has several regions, and this level therefore differs from ``QUORUM``.
     is_regional = level in process.state.ring.regional
     # Only a bucket with ``max_stale`` has this attribute. Such a bucket first looks into the
     # process's cache, ``Copies``. After a miss it asks at least a majority, whatever its own
@@ -106,5 +107,6 @@ def _read_here(
     if overlaps_local_quorum(process.state, level, process.state.ring.locate(name)[1]):
         return {"local": False, "why": "the consistency level has to see writes at LOCAL_QUORUM"}
     if isinstance(process.core, ClientNode):
+        # A client owns no key. It reads locally only from a copy that it has borrowed.
         return borrowed_read_of(process.core.borrower, name, "this client")
     return dict(copy["read"]) if copy else {"local": False, "why": "this member has not answered"}

@@ -191,6 +191,7 @@ def _name_of(function: object) -> str:
 def _serializer_of(schema: Any) -> Any:
     """The function of the application that makes the stored form, if there is one."""
     how = schema.get("serialization", {})
+    # Values are first dumped in pydantic's "python" mode, which skips serializers for JSON only.
     is_used = "function" in how and "json" not in how.get("when_used", "")
     return how if is_used and schema["type"] != "lax-or-strict" else None  # that is pydantic's own
 

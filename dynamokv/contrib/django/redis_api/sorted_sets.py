@@ -236,8 +236,8 @@ class SortedSetMethods(CollectionCache):
     def _sort(self, members: Members) -> None:
         """Order the dict by score, and equal scores by the bytes of their members, as Redis
         does."""
-        rank = self._encoding.rank
-        scored = sorted(members.items(), key=lambda pair: (pair[1], rank(pair[0])))
+        tie_breaker = self._encoding.rank
+        scored = sorted(members.items(), key=lambda pair: (pair[1], tie_breaker(pair[0])))
         members.clear()
         members.update(scored)
 

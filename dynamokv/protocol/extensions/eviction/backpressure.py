@@ -77,9 +77,9 @@ class _WaitingWrite(WaitCondition):
     """
 
     def __init__(
-        self, room: WaitingWrites, origin: Origin, message: Any, size_bytes: int, now: float
+        self, waiting: WaitingWrites, origin: Origin, message: Any, size_bytes: int, now: float
     ) -> None:
-        self._room = room
+        self._waiting = waiting
         self.origin = origin
         self.message = message
         self.size_bytes = size_bytes
@@ -88,15 +88,15 @@ class _WaitingWrite(WaitCondition):
         self.until = now + min(half_its_time, WAIT_SECONDS_MAX)
 
     def may_go(self) -> bool:
-        if self._room.keep_waiting(self):
+        if self._waiting.keep_waiting(self):
             return False
         self.end()
-        self._room.released.add(self.origin)
+        self._waiting.released.add(self.origin)
         return True
 
     def end(self) -> None:
-        self._room.writes.pop(self, None)
-        self._room.released.discard(self.origin)
+        self._waiting.writes.pop(self, None)
+        self._waiting.released.discard(self.origin)
 
 
 class WaitingWrites:

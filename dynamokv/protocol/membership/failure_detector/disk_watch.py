@@ -120,8 +120,8 @@ class DiskWatch(Mechanism):
         if not (is_stalled or was_stalled):
             return []
         had_withdrawn = state.health.stalled  # set only by a withdrawal, not by every stall
-        lasts = now - self._stalled_at >= WITHDRAW_SECONDS
-        withdraws = lasts and (is_slow or had_withdrawn) and self._can_be_spared()
+        has_lasted = now - self._stalled_at >= WITHDRAW_SECONDS
+        withdraws = has_lasted and (is_slow or had_withdrawn) and self._can_be_spared()
         is_backlogged = is_stalled and state.reader.backlog_bytes() > BACKLOG_BYTES_MAX
         state.health.on_stall(withdraws=withdraws, is_backlogged=is_backlogged)
         # This member has withdrawn, or too many writes wait for its disk.
@@ -152,7 +152,8 @@ class DiskWatch(Mechanism):
         peers = self._state.peers
         me = self._state.node_id
         silent = {it for it in peers.slow if self._reach.is_silent(it)}
-        # Sound members answer probes, have a working disk, and have lost no writes.
+        # Sound members answer probes, have a working disk, and have lost no writes. This member is
+        # not among them, because it has already reported the trouble with its disk.
         sound = peers.up - silent - peers.full - peers.stalled - peers.in_doubt
         # Late in a move, requests also need a majority of the partition's next owners.
         moving = [joint for joint in ring.requested if type(joint) is JointOwners]

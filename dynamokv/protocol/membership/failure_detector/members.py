@@ -304,10 +304,10 @@ class MemberTable:
         self.refuses_writes = False
         self._stall = b""  # ``STALLED_DISK`` or ``WITHDRAWN`` while this node's disk hangs
         self.needs_verdict: dict[NodeId, None] = {}
-        self._to_check: list[NodeId] = []
+        self._newly_accused: list[NodeId] = []
         self._lateness = Lateness()  # whether this node's event loop is late as a rule
         self._dissemination = Dissemination()  # counts how often each update was sent
-        self._times = 0  # how often each update is sent
+        self._sends_per_update = 0
 
     def set_members(self, ids: Iterable[NodeId], now: float) -> list[NodeId]:
         """Set the members. Returns the new ones."""
@@ -320,7 +320,7 @@ class MemberTable:
         added = [id for id in kept if id not in self.peers]
         for id in added:
             self.peers[id] = Peer(id, now)
-        self._times = self.settings.retell * ceil(log2(len(self.peers) + 2))
+        self._sends_per_update = self.settings.retell * ceil(log2(len(self.peers) + 2))
         return added
 
     # --- updates ----------------------------------------------------------------------------------
@@ -371,7 +371,7 @@ class MemberTable:
         peer = self.peers.get(id)
         if peer is not None and peer.silent_since is not None and probe >= peer.overdue_probe:
             peer.silent_since = None
-            peer.lateness.note(late=True)
+            peer.lateness.note(late=True)  # it has answered, but a probe was overdue
 
     def judge(self, now: float) -> list[NodeId]:
         """Update all verdicts. Returns the members whose verdict has changed."""
@@ -380,9 +380,10 @@ class MemberTable:
         return [peer.update.id for peer in touched if peer.judge(now, self.address_of)]
 
     def take_to_check(self) -> list[NodeId]:
-        """Members that were suspected since the last call."""
-        found = self._to_check
-        self._to_check = []
+        """The members that were newly suspected or declared down since the last call. The detector
+        gives each an extra probe."""
+        found = self._newly_accused
+        self._newly_accused = []
         return found
 
     def next_deadline(self) -> float:
@@ -420,7 +421,7 @@ class MemberTable:
             updates += [peer.update for id, peer in self.peers.items() if peer.known and id != to]
         else:
             chosen = self._dissemination.take(
-                self.settings.news_max, self._times, to, self._gravity
+                self.settings.news_max, self._sends_per_update, to, self._gravity
             )
             updates += [self.peers[id].update for id in chosen]
         return columns(updates)
@@ -434,11 +435,11 @@ class MemberTable:
         if update.rank > held.rank:
             self._adopt(peer, update, now)
             if update.state >= ProbedState.SUSPECT:
-                self._to_check.append(update.id)
+                self._newly_accused.append(update.id)
         elif update.rank < held.rank:
             # The sender has older information, and maybe other nodes have too: send ours again.
             if peer.known:
-                self._dissemination.again(update.id, self._times)
+                self._dissemination.again(update.id, self._sends_per_update)
         elif peer.suspicion is not None and peer.suspicion.confirm(update.by):
             # The ranks are equal: this is the same suspicion, from a further accuser.
             peer.update = update

@@ -256,7 +256,8 @@ class TableParts:
     def _part(self, top: bytes, at: int) -> BlockIndex:
         entry = index_slice(top, at, 1)
         part = self._piece(entry.offsets[0], entry.offsets[1], PieceKind.INDEX_PART)
-        return index_slice(part, 0, index_count(part), entry.before)
+        previous_last_key = entry.before  # of the preceding part; None for the first part
+        return index_slice(part, 0, index_count(part), before=previous_last_key)
 
     def _whole_index(self) -> bytes:
         footer = self._file.footer()
