@@ -297,7 +297,7 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         return name, counters.imported(value, expires_ms)
     stored_bytes = None  # if the entry has these, no encoder has checked them
     if is_set or wrapper is not Decoded:
-        _check_parts(value)
+        _check_item_count(value)
         stored_bytes = sets.imported(value, scope.serializer) if is_set else stored_in(value)
     if (data := stored_bytes) is None:
         value = value if wrapper is Decoded else value_of(value, lenient=wrapper is Foreign)
@@ -411,14 +411,14 @@ def states_kind(found: dict[str, Any]) -> bool:
     return "atomic" in found or "sibling" in found or not may_be_ordinary(found)
 
 
-def _check_parts(value: Any) -> None:
+def _check_item_count(value: Any) -> None:
     """Refuse a value whose lists and dicts have too many items. This is checked before the
     conversion, which would copy the whole value."""
     level = [value]
-    parts = 0
+    items = 0
     while level := [it for it in level if type(it) in (list, dict)]:
-        parts += sum(map(len, level))
-        if parts > PARTS_MAX:
+        items += sum(map(len, level))
+        if items > PARTS_MAX:
             raise ValueError(
                 f"the value has more than {PARTS_MAX:,} parts, and may have "
                 f"{limits.VALUE_BYTES_MAX:,} bytes at most"

@@ -254,6 +254,7 @@ class BucketCatalog(NamedTuple):
             return self._with(found._replace(state="dropping", was_declared=False), version)
         if found or not name:
             return self
+        # Only the name matters in this entry (``is_dropped``). 1 is the lowest valid ``created``.
         return self._with(
             StoredIndex(
                 name=name,

@@ -162,6 +162,7 @@ def _decode_together(scope: Scope, small: dict[Key, bytes], result: BatchResult[
         if start:
             yield NEXT_ROUND_SECONDS
         some = keys[start : start + step]
+        # Decode the step's values in one call. Only if that fails are they decoded one by one.
         with ignoring(errors.SerializationError):
             values = decode_values(stored[start : start + step], scope.serializer)
             result.update(zip(some, values, strict=True))
@@ -430,6 +431,7 @@ def _encoded(
     size = 0
     for key in names:
         try:
+            # During a rolling upgrade, a value is encoded as the previous release would encode it.
             value = encode_value(
                 given[key], scope.serializer, is_upgrading=scope.catalogs.is_upgrading
             )

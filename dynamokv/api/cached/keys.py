@@ -114,6 +114,8 @@ class Keys:
         ``NoKey`` if a key cannot hold the details."""
         values, spelling = self._read(args, kwargs)
         stem, has_details = self._stem(values, fits=spelling is not None)
+        # The text for the second digest. "?" is the spelling of all calls whose arguments do not
+        # fit the signature.
         variant = "?" if spelling is None else spelling
         if has_details or spelling is None:
             try:
@@ -189,14 +191,17 @@ class Keys:
         Raises ``UsageError`` if a detail has no form."""
         classes: list[type] = []
         details = self._forms(values, classes, whole=True)
+        # The stem has these forms already, unless cached properties have added to them, or the
+        # stem has dropped their names.
         if fits and details == self._forms(values, [], whole=False):
             details = []
-        hidden = {
+        # The defaults that are not among the arguments, and so not in the stem.
+        other_defaults = {
             name: default
             for name, default in self._defaults.items()
             if name not in values or values[name] is not default
         }
-        details += self._forms(hidden, classes, whole=True)
+        details += self._forms(other_defaults, classes, whole=True)
         for kind, bound in self._bindings(classes):
             if missing := self._formless_members(bound):
                 raise UsageError(

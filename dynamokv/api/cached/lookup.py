@@ -164,15 +164,15 @@ class Lookup:
     def _find(self) -> Call[None]:
         """Look for the result, and again after each wait for another caller's claim."""
         self._backoff = Backoff(*BACKOFF_SECONDS)
-        while seen := (yield from self._attempt_patiently()):
-            yield from self._wait(seen)
+        while claim_version := (yield from self._attempt_patiently()):
+            yield from self._wait(claim_version)
 
-    def _wait(self, seen: int) -> Call[None]:
-        """Wait until the key has another version than ``seen``. If the watch fails, the next
-        attempt comes after a pause, and finds out why."""
+    def _wait(self, claim_version: int) -> Call[None]:
+        """Wait until the key has another version than that of the claim. If the watch fails, the
+        next attempt comes after a pause, and finds out why."""
         scheduler = self._session.scheduler()
         seconds = self._seconds_left()
-        begin = partial(await_change, scheduler, self._scope, self._key, seen, seconds)
+        begin = partial(await_change, scheduler, self._scope, self._key, claim_version, seconds)
         # The result is True after a change or after ``seconds``, and False if the watch has failed.
         if (yield Until(scheduler, begin)):
             self._pause = 0.0
@@ -245,6 +245,7 @@ class Lookup:
         result in the ring, which the caller must run. Returns None if the result is not to be
         stored. It also returns None while the breaker is open, and the claim's background task then
         stores the result."""
+        # During a rolling upgrade, a value is encoded as the previous release would encode it.
         serializer, is_upgrading = self._scope.serializer, self._scope.catalogs.is_upgrading
         try:
             data = encode_value(result, serializer, heads.BYTES_MAX, is_upgrading=is_upgrading)

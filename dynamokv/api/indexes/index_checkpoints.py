@@ -42,7 +42,8 @@ class BuildCheckpoint(NamedTuple):
             their index entries. It is empty at the start.
         counts: four numbers for the items before ``position``: items, missing entries, stale
             entries, and items that cannot be indexed.
-        left_out: empty, unless an earlier release has skipped items that cannot be indexed.
+        left_out: empty, unless an earlier release has skipped items that cannot be indexed. The
+            build then starts again from the beginning.
         adding: the entries that the next step adds. If the builder dies in that step, some of them
             may be left pointing at items that have changed.
         saved_ms: the builder's wall time when it saved the checkpoint; 0 if it has stopped

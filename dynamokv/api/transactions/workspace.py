@@ -42,7 +42,8 @@ if TYPE_CHECKING:
     from dynamokv.api.feeds.queues import Feed
 
 
-# Faster constructors, because these objects are made for each key of a transaction.
+# Faster constructors, because these objects are made for each key of a transaction. The first field
+# of an ``AtomicDone`` is the id of its request, which is 0 for an answer that is made here.
 _new_done = constructor(AtomicDone)
 _new_register = constructor(Register)
 
@@ -86,8 +87,8 @@ class Workspace:
             and feeds) that the writes have used. Owners refuse a hold that names an outdated
             version, with ``Cause.INDEXED``: see ``note_catalog``.
         feeds: for each item, the feeds to which the commit adds that item's change.
-        makes_copies: the commit changes none of the items in ``feeds``, and adds their present
-            values to the feeds.
+        makes_copies: the commit copies existing items into a new feed. It changes none of the items
+            in ``feeds``, and adds their present values to the feeds.
         primary, commit_token: in a write with a ``request`` id, the key whose commit has to decide
             the transaction, and the token of that commit. Otherwise both are empty.
         reservation: the id of the attempt, if it has reserved ``primary`` before reading it.
@@ -175,6 +176,7 @@ class Workspace:
         with self._lock:
             unread = [it for it in names if it not in self.reads and it not in self.writes]
         wanted = unread[: limits.TRANSACTION_KEYS_MAX] if self._is_open else []
+        # ``PLAIN`` stands for a call without content, condition or time to live.
         answers = yield from self._keys.send_all(dict.fromkeys(wanted, PLAIN), Action.READ)
         failed = {}
         with self._lock:

@@ -270,14 +270,16 @@ class PutOrder:
         put.is_alone = True
         if type(request.names) is ReservedNames:
             put.reservation = reservation = request.names.reservation
-            # A batch that began before this process joined anew is reserved here a second time.
+            # The batch's first request reserves its keys, and ``_reserve`` sets ``release``. If the
+            # process has joined the ring anew since then, ``release`` is that of the old member's
+            # ``PutOrder``, and the batch is reserved here a second time.
             is_reserved_here = reservation.release == self._free_soon
             if not is_reserved_here:
                 self._reserve(reservation, ticket)
             put.place = reservation.place
         if self._has_turn(put):
             self._puts[ticket] = put
-            self._in_flight.update(dict.fromkeys(put.names, 0))
+            self._in_flight.update(dict.fromkeys(put.names, 0))  # ``_send`` fills in the ticket
             self._send([put], now)
         else:
             self._wait(put)
@@ -401,7 +403,7 @@ class PutOrder:
                 self._waiting.begin(put)
                 line.appendleft(put)
         elif sent.shared and type(reply) is m.PutDone:
-            own_replies = sent.shared.split(reply)[0]
+            own_replies, _unanswered = sent.shared.split(reply)
             for put, own_reply in zip(puts, own_replies, strict=True):
                 self._answer(put, own_reply)
         else:

@@ -243,7 +243,9 @@ class WriteOrder:
             # An empty or missing outcome says that this write has to be sent again, alone.
             outcomes: Iterable[Any] = chain(reply.outcomes, repeat(atomic.ALONE))
             for write, outcome in zip(writes, outcomes, strict=False):
-                if type(outcome) is m.Failed:  # from the member that has taken this one's place
+                # An outcome is bytes, unless this process has joined the ring anew. The new
+                # member's ``atomic_batches.py`` then runs the batch, and may fail single calls.
+                if type(outcome) is m.Failed:
                     self._answer(write, outcome)
                 elif outcome:
                     self._answer(write, atomic.decode_outcome(write.ticket, outcome))
@@ -276,8 +278,8 @@ class WriteOrder:
 
 def after_lost_attempt(failed: m.Failed) -> m.Failed:
     """Adapt the failure of a write whose earlier attempt may have been applied, so that it does not
-    claim "not applied". Only a refusal because of the bucket's indexes rules out the earlier
-    attempts too."""
+    claim "not applied". Only ``Cause.INDEXED`` (the writer does not know the bucket's indexes and
+    feeds) rules out the earlier attempts too."""
     if m.Cause.INDEXED in failed.cause:
         return failed
     return failed._replace(code=m.FailedCode(failed.code).if_uncertain)

@@ -48,7 +48,8 @@ class SeedLookUps:
         self._state = state
         self._names = names
         self._report = report
-        self._is_only = is_only_seed(state)  # the case of the last rule above
+        self._has_single_seed = is_only_seed(state)  # the case of the last rule above
+        # A ``literal`` host, which is an IP address or ``localhost``, needs no look-up.
         seeds = [seed for seed in state.settings.seeds if not literal(split_address(seed)[0])]
         # By seed, the addresses that the core knows for it. For a seed that is not shared, that is
         # just the seed itself.
@@ -69,7 +70,7 @@ class SeedLookUps:
         now = state.clock.monotonic()
         # Look-ups are rare only while another member is up. That is checked at every turn, because
         # once the last such member is lost, only DNS knows where the ring is.
-        is_settled = bool(state.peers.up - {state.node_id}) and not self._is_only
+        is_settled = bool(state.peers.up - {state.node_id}) and not self._has_single_seed
         if is_settled and now < self._due:
             return
         self._due = now + SETTLED_SECONDS if is_settled else now
@@ -80,7 +81,7 @@ class SeedLookUps:
     def _update(self, seed: str) -> None:
         self._asked.discard(seed)
         addresses = processes(seed, self._names.known.get(split_address(seed)[0], ()))
-        is_shared = self._is_only or len(addresses) > 1 or self._reported[seed] != (seed,)
+        is_shared = self._has_single_seed or len(addresses) > 1 or self._reported[seed] != (seed,)
         if addresses and is_shared and addresses != self._reported[seed]:
             self._reported[seed] = addresses
             self._report(SeedResolved(seed, addresses))
@@ -92,4 +93,5 @@ def processes(seed: str, numbers: tuple[str, ...]) -> tuple[str, ...]:
     ipv4 = [f"{ip}:{port}" for ip in numbers if ":" not in ip]
     ipv6 = [f"[{ip}]:{port}" for ip in numbers if ":" in ip]
     addresses = max(ipv4, ipv6, key=len)
+    # ``spelled`` gives an address its canonical spelling.
     return tuple(sorted(map(spelled, addresses)))[: limits.MEMBERS_MAX]

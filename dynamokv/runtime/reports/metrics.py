@@ -116,6 +116,7 @@ def metrics_of(
         **state.load.figures(),
         "hinted_keys": sum(account.keys for account in state.hints.by_target.values()),
         "hinted_bytes": state.hints.size,
+        # 1 if the hints for some member have reached their limit.
         "hints_full": int(bool(state.hints.full_for())),
         "snapshots_open": snapshots(state)["open"],
         "snapshot_image_bytes": state.reader.image_bytes,
@@ -141,6 +142,7 @@ def _hit_rate(state: ExtendedState, storage: Mapping[str, Stat]) -> float:
         rate = storage.get("cache_hit_rate")
         return float(rate) if isinstance(rate, int | float) else 0.0
     if isinstance(state.reader, CommitQueue):
+        # A cache in front of the engine answers some reads, which the engine does not count.
         reads += state.reader.extra_reads
     if state.leases.table is not None:
         reads += state.leases.table.hits

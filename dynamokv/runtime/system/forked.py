@@ -137,6 +137,7 @@ def _is_of_a_store(path: Path, stores: set[str]) -> bool:
     directory."""
     if str(path.parent) not in stores:
         return False
+    # Imported only here, because a client, which has no store, must not load these modules.
     from dynamokv.storage.files import LOCK_NAME
     from dynamokv.storage.lsm import file_names
 

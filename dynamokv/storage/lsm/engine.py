@@ -489,6 +489,7 @@ class LSMEngine:
         elif self.write_stall.is_on(self.store.view):
             self.write_stall.make_room()
         if len(batch) == 1:
+            # A shortcut for ``append``: the whole log record, with its checksum, is made at once.
             [(key, value)] = batch
             log.write(encode_row_record(log.seed, log.sequence, key, value), synced=sync)
         elif batch:

@@ -43,7 +43,7 @@ STORE_SAMPLES: Final = 128
 """Rows that are sampled for a whole store. They take milliseconds to read. If an eighth of the
 store is garbage, the estimate is off by about 0.03."""
 
-TRAFFIC_SAMPLES: Final = 256
+WORTH_PURGING_SAMPLES: Final = 256
 """Rows that are sampled by ``shares_worth_purging``, which is called seldom. If a fifth of the
 store is garbage, the estimate is off by about 0.025."""
 
@@ -100,7 +100,7 @@ def shares_worth_purging(view: View) -> tuple[float, float]:
     """
     large = small = 0
     memtables = list(view.memtables())
-    for table, place in _samples(view, view.tree.tables(), TRAFFIC_SAMPLES):
+    for table, place in _samples(view, view.tree.tables(), WORTH_PURGING_SAMPLES):
         key, size_bytes = table.key_at(place)
         if not _is_unseen(view, memtables, table, key, is_marker=size_bytes is None):
             continue
@@ -109,7 +109,7 @@ def shares_worth_purging(view: View) -> tuple[float, float]:
             large += 1
         elif 2 * _newest_bytes(view, key) <= (size_bytes or 0):
             small += 1
-    return large / TRAFFIC_SAMPLES, small / TRAFFIC_SAMPLES
+    return large / WORTH_PURGING_SAMPLES, small / WORTH_PURGING_SAMPLES
 
 
 def share_that_stays(view: View, is_evictable: Callable[[Row], bool]) -> float:

@@ -105,7 +105,7 @@ class Endpoint:
         self.links: dict[bytes, SimulatedLink] = {}
         self.routes: dict[bytes, SimulatedLink] = {}
         self.news: list[tuple[bytes, bool]] = []  # links that went up or down, yet to be reported
-        self._remembered: dict[bytes, bytes] = {}
+        self._remembered: dict[bytes, bytes] = {}  # by peer, the route on which its frames arrive
 
     def connect(self, peer: bytes, address: str) -> None:
         """Keep a link to this address under this name."""
@@ -424,6 +424,7 @@ class Network:
         self._made += 1
         link.to = reached
         link.made_ns = self.schedule.now_ns
+        # As in the real transport, a route is a zero byte and the number of the connection.
         link.route = b"\0" + self._made.to_bytes(ROUTE_BYTES - 1)
         reached.routes[link.route] = link
         self._tell(link, up=True)

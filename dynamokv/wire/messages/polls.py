@@ -3,6 +3,9 @@
 A poll has a *kind*: what it subscribes to. A subscriber opens a *session* of a kind at a member,
 and keeps one ``Poll`` waiting there. The member answers with ``News`` as soon as it has some, or
 when the poll has waited for ``hold_ms``. So an idle session costs the same for any number of keys.
+
+As in every request, ``id`` is repeated by the answer, ``version`` is that of the ring as the sender
+knows it, and ``budget_ms`` is the time left. A ``Parallel`` list has one item for each handle.
 """
 
 from __future__ import annotations
@@ -74,7 +77,8 @@ class News(NamedTuple):
             acknowledged at least this long before the answer was sent.
         handles, records: the subscriptions that have news, and for each the record of its key, or
             an event of its channel.
-        seals: for each record, the keyed checksum of its context; the list may be empty.
+        seals: for each record, the keyed checksum that makes its vector clock usable as the context
+            of a put; the list may be empty.
         behind: the handles for which the promise of ``age_ms`` does not hold.
     """
 

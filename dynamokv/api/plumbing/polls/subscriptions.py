@@ -292,8 +292,8 @@ class Subscriptions:
     def _check(self) -> None:
         """Tell the subscribers whose confirmations are overdue."""
         # If all subscriptions allow a longer hold time, confirmations are that much rarer.
-        patience = max(1.0, min(self._holds, default=0.0) / HOLD_SECONDS)
-        oldest = self.now() - SILENT_SECONDS * patience
+        hold_factor = max(1.0, min(self._holds, default=0.0) / HOLD_SECONDS)
+        oldest = self.now() - SILENT_SECONDS * hold_factor
         suspects = self._all if self.confirmed < oldest else self._behind
         silent = [it for it in suspects.values() if it.confirmed < oldest]
         for subscription in set(self._silent).difference(silent):
@@ -320,14 +320,14 @@ class _Answer:
     """Stands in for the future to which the runtime gives a poll's answer, and passes that answer
     to a callback. It is never ``done``, because the runtime skips a future that is."""
 
-    def __init__(self, handle: Callable[[Any], None]) -> None:
-        self._handle = handle
+    def __init__(self, on_answer: Callable[[Any], None]) -> None:
+        self._on_answer = on_answer
 
     def done(self) -> bool:
         return False
 
     def set_result(self, result: m.Message, /) -> None:
-        self._handle(result)
+        self._on_answer(result)
 
     def set_exception(self, exception: Exception, /) -> None:
         self.set_result(m.Failed.because(0, m.FailedCode.UNAVAILABLE, str(exception)))

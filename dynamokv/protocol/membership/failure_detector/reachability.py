@@ -122,8 +122,9 @@ class Reachability(Mechanism):
         if not self.is_probing:
             return 0.0
         member_table = self.detector.member_table
-        known = member_table.peers.get(peer)
-        return (member_table.own if known is None else known.update).lag_ms / 1000
+        entry = member_table.peers.get(peer)
+        # The table has entries only for the other members, and ``own`` for this one.
+        return (member_table.own if entry is None else entry.update).lag_ms / 1000
 
     def answering(self) -> set[NodeId]:
         """The members that count in a quorum now.
@@ -143,15 +144,15 @@ class Reachability(Mechanism):
 
     def is_silent(self, peer: NodeId) -> bool:
         """Whether a member has left a probe unanswered for a second."""
-        known = self.detector.member_table.peers.get(peer)
+        entry = self.detector.member_table.peers.get(peer)
         now = self.state.clock.monotonic()
-        since = None if known is None else known.silent_since
+        since = None if entry is None else entry.silent_since
         return since is not None and now - since >= limits.SLOW_MISSES_SECONDS
 
     def gossiped_state(self, peer: NodeId) -> int | None:
         """The ``ProbedState`` that gossip reports for a member; ``None`` if that is not known."""
-        known = self.detector.member_table.peers.get(peer) if self.is_probing else None
-        return None if known is None else known.update.state
+        entry = self.detector.member_table.peers.get(peer) if self.is_probing else None
+        return None if entry is None else entry.update.state
 
     def adopt(self, member_ids: Iterable[NodeId]) -> None:
         """A new topology has these members."""
@@ -238,9 +239,9 @@ class Reachability(Mechanism):
         If there has never been a connection to the member, the detector is told that the connection
         is broken.
         """
-        known = self.detector.member_table.peers.get(peer)
+        entry = self.detector.member_table.peers.get(peer)
         # ``linked`` is ``None`` until the first event of the connection, and then true or false.
-        if type(message) is not Probe or known is None or known.linked is not None:
+        if type(message) is not Probe or entry is None or entry.linked is not None:
             return []
         return self._route(self.detector.on_link(peer, up=False, now=self.state.clock.monotonic()))
 

@@ -308,6 +308,7 @@ class _JobRun:
         stay open in ``opened``."""
         for meta in run:
             table = opened.enter_context(closing(self._open(meta)))
+            # ``heads`` are the separate copies of the first bytes of a table's large values.
             has_large_values = table.heads is not None
             self._has_deferred |= has_large_values
             yield from table.rows(b"", None, LargeValues.DEFERRED)
@@ -339,6 +340,7 @@ class _JobRun:
                 raise CorruptionError(str(error)) from error
             if rows and self._output is None:
                 self._task = replace(self._task, format=_with_blocks_for(rows, self._task.format))
+                # These rows come from no batch of writes: ``INGESTED`` is a number that none has.
                 self._begin(inputs=(), sequences=(INGESTED, INGESTED))
             if self._output is not None:
                 self._output.add(rows)

@@ -56,6 +56,7 @@ class FoundLogs:
     """Sequence of the next record."""
     logs: list[LogPart] = field(default_factory=list)
     last_salt: bytes = b""
+    """The seed of the last log's checksums, which is needed to append to that log."""
     cut_bytes: int = 0
     """Size of all torn tails."""
     faults: list[FileFault] = field(default_factory=list)
@@ -129,7 +130,9 @@ class _Recovery:
                 )
         if last:
             found.last_salt = header.salt
-        found.logs.append(LogPart(number, end, first, found.sequence))
+        found.logs.append(
+            LogPart(number, size_bytes=end, first_sequence=first, end_sequence=found.sequence)
+        )
 
     def lost_end(self, synced: int) -> None:
         """Report that synced records are missing from the end of the last log."""

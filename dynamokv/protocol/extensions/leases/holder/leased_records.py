@@ -76,7 +76,12 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages.atomic import AtomicDone, encode_outcome
 
 WAS_CACHED_MAX: Final = 4096
+"""The most keys that wait to return to the table after a write. Beyond this, all are forgotten, and
+return only when they are read."""
+
 ENDED_MAX: Final = 1024
+"""The most answered writes that wait for ``settle_ended``. Beyond this, the oldest are dropped, and
+their keys stay unsettled until something else settles them."""
 
 _NO_VALUE: Final = encode_outcome(applied=False, version=0, content=b"", expires_ms=0)
 _HELD: Final = encode_outcome(applied=False, version=0, content=b"", expires_ms=records.LONG_AGO_MS)
@@ -114,7 +119,7 @@ class LeasedCopies:
         self.loans = Loans(state)
         self.distrust_borrowed: Callable[[bytes], None] = lambda _: None
         self.partitions: set[int] = set()
-        self.until = ENDED
+        self.until = ENDED  # a time in the past: there are no leases yet
         self.without: frozenset[NodeId] = frozenset()
         self.since = inf
         self.writes = self.unsettling = self.table_reads = self.store_reads = self.allowance = 0
@@ -148,6 +153,7 @@ class LeasedCopies:
         if key not in self.settled or self.seconds_left() <= 0:
             return None
         record = self._visible(key, waits=True) if waits else self._in_memory(key)
+        # The marks of unfinished ``clear()`` calls hide values that are still stored.
         clears = self._state.ring.clears
         if record is None or (clears and has_cleared_value(clears, key, record)):
             return None
