@@ -152,7 +152,9 @@ class QuorumError(DynamoKVError):
     """
 
     def __init__(self, needed: int, got: int, failed: Sequence[str] = (), detail: str = "") -> None:
-        super().__init__(needed, got, tuple(failed), detail)
+        # Some subclasses are a ``TimeoutError``, whose constructor would take these arguments for
+        # an errno and a file name, and keep only two of them.
+        self.args = needed, got, tuple(failed), detail
         self.needed = needed
         self.got = got
         self.failed = tuple(failed)
