@@ -36,6 +36,7 @@ CATALOGS: Final = atomic_name(CATALOG_BUCKET, b"")
 """What the storage names of catalogs begin with."""
 
 _SCOPE: Final = catalogs_of(Scope())
+"""The settings of the internal bucket of catalogs, whose serializer encodes and decodes them."""
 
 _OPTIONS: Final = ("field", "each", "sort_by", "unique")
 
@@ -73,6 +74,7 @@ def without_feeds(name: bytes, record: bytes) -> bytes:
     # Dropped feeds are remembered among the indexes, under names that begin with ``FEED_MARK``.
     indexes = tuple(it for it in catalog.indexes if not it.name.startswith(FEED_MARK))
     value = atomic_calls.encode(_SCOPE, BucketCatalog(catalog.version, indexes).as_value())
+    # No ring stores this record: it only carries the value to the restore, so any time will do.
     return single_version(time=1, value=value, expires_ms=0)
 
 

@@ -24,7 +24,7 @@ _COUNTS: Final = ("added", "changed", "deleted", "unchanged")
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     connection.add_ring(parser)
-    verify_arguments(parser)
+    verify_arguments(parser)  # adds TARGET and --name, the arguments of the command ``verify``
     add_selection(parser, "restore")
     parser.add_argument(
         "--into",
@@ -45,7 +45,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="restore atomic keys even if the backup may hold half a transaction",
     )
-    add_share(parser, 1.0)
+    add_share(parser, default=1.0)
 
 
 def run(arguments: argparse.Namespace) -> int:

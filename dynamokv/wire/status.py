@@ -74,15 +74,15 @@ class StatusOfSnapshots(TypedDict):
     """The snapshots that a member keeps for backups. ``lost`` has a count for each reason."""
 
     open: int
-    image_bytes: int
+    image_bytes: int  # the size of the old rows that are kept because they have changed since
     lost: dict[str, int]
 
 
 class StatusOfEviction(TypedDict):
     """The fields of ``Status`` that cache eviction reports."""
 
-    eviction_bound: int | None
-    passed_over: bool
+    eviction_bound: int | None  # the bytes of data near which eviction starts
+    passed_over: bool  # other programs have filled the disk, so writes go on without this member
 
 
 class Status(StatusOfEviction):
@@ -97,21 +97,21 @@ class Status(StatusOfEviction):
     data_dir: str
     durability: str
     encrypted: bool
-    server: str
+    server: str  # the application server that this process runs in
     seeds: list[str]
 
     # Its health.
     healthy: bool
     ready: bool
-    ready_at: list[int]
+    ready_at: list[int]  # the consistency levels at which it is ready
     not_ready_because: str
     disk_error: str
     keys_error: str
     in_doubt: dict[str, Any] | None
-    standing: dict[str, str]
+    standing: dict[str, str]  # what its copies cannot be used for now, each with the reason
     full: str
     memory_full: bool
-    cannot_give: str
+    cannot_give: str  # the damaged partitions that others cannot copy from this member
 
     # The ring.
     cluster: str
@@ -119,13 +119,13 @@ class Status(StatusOfEviction):
     epoch: int
     partitions: int
     n: int
-    replicas: int
+    replicas: int  # the fewest copies that any key has now
     replicas_max: int
     adds_extra_copies: bool
-    owner_sets: int
+    owner_sets: int  # how many different combinations of members own partitions
     regrouping: bool
     clear_marks: int
-    recoveries: int
+    recoveries: int  # how often the ring has gone on without most of its voters
     advice: str
     rollback: StatusOfRollback
     members: dict[str, StatusOfMember]
@@ -135,14 +135,14 @@ class Status(StatusOfEviction):
     # The ring's health.
     degraded: bool
     degraded_because: str
-    split: str
-    alone: str
+    split: str  # this member has met another ring, or a copy of itself
+    alone: str  # this member has no seeds, and is a ring of its own
     seeds_gone: str
     majority_lost: str
     ownerless_partitions: int
-    write_copies: int
+    write_copies: int  # the fewest owners that a write of any key reaches now
     lacks_copies: bool
-    away: dict[str, str]
+    away: dict[str, str]  # for each unreachable member, why the ring has not removed it
 
     # The figures of single mechanisms, most of which ``metrics()`` has too.
     hints: dict[str, dict[str, Any]]

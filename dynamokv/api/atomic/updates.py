@@ -99,6 +99,8 @@ def update(
             raise KeyError(key)
         found = value_of(content)
         unknown = calls.unknown_of(scope, content, found) if is_typed else None
+        # ``apply`` returns the argument and the result of ``fn``. It raises if ``fn`` itself writes
+        # this key in more than one attempt, because every attempt would lose to that write.
         found, value = guard.apply(fn, found, default, exists=bool(content))
         # ``PLAIN`` types are immutable, so the function cannot have changed them in place.
         if value is None and type(found) not in PLAIN:

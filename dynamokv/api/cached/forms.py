@@ -232,6 +232,7 @@ class _Writer:
         for base in _SHOWN_AS_TEXT:
             if isinstance(value, base):
                 text = str(value)
+                # A subclass from another package may show less, so add the text of its base too.
                 if package(type(value)) != package(base) and text != base.__str__(value):
                     return [self.form(text), self.form(base.__str__(value))]
                 return [text if base in (timedelta, Decimal, UUID) else self.form(text)]
@@ -270,6 +271,8 @@ class _Writer:
             for name, field in fields.items()
             if name in forms and (name in were_set) == (forms[name] == _default_form(field))
         ]
+        # In ``parts``, an extra field looks like a declared field or a private attribute. So mark
+        # those whose names could be one of these.
         unusual += [
             f"extra {name!a}:{self.form(value)}"
             for name, value in extra.items()

@@ -82,7 +82,8 @@ class FunctionTrial:
                 yield from proof.pass_items(self._session, partial(self._compare, listed={}), pace)
 
     def check_write(self, item: bytes, after: bytes) -> None:
-        """Raise ``UsageError`` if the trial has found a problem.
+        """Raise ``UsageError`` if the trial has found a problem. ``after`` is the content that is
+        to be written to the item.
 
         There is one exception. A class that can read none of the indexed items may just share the
         bucket with the class of those items. So it may write values that get no entry in the index.
@@ -111,6 +112,7 @@ class FunctionTrial:
             if is_suspect and (
                 yield from run_step(entries.scope, entries.scope.budget_ms, differs)
             ):
+                # A later sample might miss this item, so later trials are made to include it.
                 remember_counterexample(entries, item, listed.get(item))
                 self._note(f"gets other keys for {describe_key(item)} than the index has")
                 raise _Differs
@@ -140,6 +142,7 @@ class FunctionTrial:
         return None
 
     def _note(self, cause: str) -> None:
+        """Set ``problem``. ``misfit`` is the start of the message, and ``cause`` continues it."""
         self.is_final = False
         self.problem = (
             f"{self._entries.misfit}, which {cause}. Its function or its class has changed: undo "

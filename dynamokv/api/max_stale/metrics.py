@@ -46,7 +46,7 @@ def _latencies(metrics: dict[str, Any], session: Access) -> dict[str, Any]:
     entries: dict[str, Any] = {f"member_{name}": metrics[name] for name in LATENCIES}
     entries["caller_latencies"] = {}
     if (own := session.own_latencies()) is not None:
-        if not own.of_member:
+        if not own.of_member:  # a member's own figures include the requests of other processes
             entries["caller_latencies"] = own.histograms()
         for name, window in zip(LATENCIES, (own.reads, own.writes), strict=True):
             if window.samples:

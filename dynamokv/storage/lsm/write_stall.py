@@ -95,7 +95,7 @@ class WriteStall:
         self.follow_options()
         self._check_at_bytes = self._next_check_bytes(0)
         self._rotate_at = 0.0  # after a failure, no new log is tried before this time
-        self._delayed_at: int | None = None  # the log's written bytes at the last delay
+        self._bytes_at_last_delay: int | None = None  # written to the log
         self._overslept = 0.0  # seconds by which that delay was too long
         # How many compactions it would take to empty level 0, minus one. The number is computed
         # again when the store's tree is no longer ``_tree``.
@@ -149,7 +149,7 @@ class WriteStall:
             self._excess_steps = backlog_steps(tree, self._store.options) - 1
         excess = max(self._level0() - self._slow_tables + 1, self._excess_steps)
         if excess <= 0:
-            self._delayed_at = None
+            self._bytes_at_last_delay = None
         elif self._level0() >= self._stop_tables:
             # ``_stop_tables`` is lowered while the disk is short of space. If the compaction finds
             # no room, the write is refused only at the configured limit, ``_tables_max``.
@@ -166,11 +166,12 @@ class WriteStall:
         """Delay the writer for the bytes that were written since the last delay. ``excess``: by how
         many tables or compactions level 0 is too large."""
         written_bytes = self._writer.written_bytes
-        if self._delayed_at is None:
-            self._delayed_at = written_bytes
-        due = (written_bytes - self._delayed_at) * excess / SLOW_BYTES_PER_SECOND - self._overslept
+        if self._bytes_at_last_delay is None:
+            self._bytes_at_last_delay = written_bytes
+        new_bytes = written_bytes - self._bytes_at_last_delay
+        due = new_bytes * excess / SLOW_BYTES_PER_SECOND - self._overslept
         if due >= SLOW_PAUSE_SECONDS:
-            self._delayed_at = written_bytes
+            self._bytes_at_last_delay = written_bytes
             due = min(due, SLOW_PAUSE_SECONDS_MAX)
             before = monotonic()
             time.sleep(due)

@@ -268,8 +268,7 @@ class _Obstacles:
 
 def filling(life: Lifecycle) -> dict[str, Any] | None:
     """Progress of the copying of partitions to this member: what was copied, how fast, and from
-    which members. None when it has nothing to copy. The fields ``replaces`` and ``damaged`` of
-    the result never vary.
+    which members. None when it has nothing to copy.
     """
     state = life.state
     copies = life.transfers
