@@ -88,6 +88,7 @@ def encoded_word(arguments: argparse.Namespace, word: str) -> bytes:
 
 def names_key_kind(arguments: argparse.Namespace) -> bool:
     """Whether the arguments ask for ordinary keys, ordered items or counters."""
+    # Only the command ``keys`` has ``--partition-keys``, which lists those of ordered items.
     is_ordered = arguments.ordered is not None or arguments.partition_keys
     return bool(is_ordered or arguments.ordinary or arguments.counters)
 

@@ -76,7 +76,7 @@ class InboxChannel:
 
     def on_state(self, subscription: PollSubscription, record: bytes, seal: bytes) -> None:
         """The subscription reports a record: a message, ``GAP`` if messages may have been lost, or
-        ``SUBSCRIBED``, the ring's confirmation."""
+        ``SUBSCRIBED``, the ring's confirmation. ``seal`` matters only to listeners of keys."""
         self._subscription = subscription
         if record == GAP:
             self._inbox.note_gap(self)
@@ -110,7 +110,9 @@ class InboxChannel:
         return self.error
 
     def _silent(self, seconds: float, why: str) -> DynamoKVError:
-        return Unavailable(1, 0, [why] if why else [], SILENT.format(seconds))
+        return Unavailable(
+            needed=1, got=0, failed=[why] if why else [], detail=SILENT.format(seconds)
+        )
 
 
 class Inbox:

@@ -53,7 +53,7 @@ class Holder(Handle, abc.ABC):
         self._store = store
         self._session = store._session
         self._terms = terms_of(store._scope, name, ttl)
-        self._scope = self._terms.scope  # for ``Internals``
+        self._scope = self._terms.scope  # adapters read it from any handle, through ``Internals``
         self._on_lost = on_lost
         self._lease: Lease | None = None
         # The leases that wait for this lock object. Each scheduler (the event loop that renews
@@ -148,6 +148,7 @@ class Holder(Handle, abc.ABC):
         # The event loop answers by the timeout, unless it is blocked, as in a paused process.
         seconds = None if timeout is None else max(timeout, REPLY_SECONDS) + ANSWER_GRACE_SECONDS
         try:
+            # ``Until`` starts ``lease.acquire`` on the scheduler, and waits for its result.
             result = yield Until(lease.scheduler, partial(lease.acquire, timeout), seconds)
             if isinstance(result, DynamoKVError):
                 raise result

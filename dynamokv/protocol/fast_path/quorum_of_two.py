@@ -71,7 +71,7 @@ class _Counted(FastOperation):
 
     def quorum(self, state: ExtendedState) -> Quorum:
         """The answers so far, for the general operation that takes over."""
-        quorum = Quorum(self.owners, MAJORITY, (), state.ring.address_of)
+        quorum = Quorum(self.owners, needed=MAJORITY, address_of=state.ring.address_of)
         quorum.yes = self.yes
         return quorum
 

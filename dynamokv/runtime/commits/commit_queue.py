@@ -136,7 +136,7 @@ class CommitQueue(StoreView):
 
     def write(self, effect: Write) -> None:
         """Queue a write. ``commit`` starts it. All writes of a step must be queued before that."""
-        if type(effect.rows) is not Staged:
+        if type(effect.rows) is not Staged:  # the core has usually staged them already
             self.stage(effect.rows)
         if effect.synced:
             self._sync_wanted = True
@@ -283,7 +283,8 @@ class CommitQueue(StoreView):
         """Count a batch that was applied or refused. Returns the effects to release."""
         self.commits += 1
         # ``_gaps`` caches the key ranges that have no rows, and this batch may have filled some.
-        # So a scan that is under way (the ``learner``) may no longer record ranges as empty.
+        # So a scan that is under way (the ``learner``) may no longer record ranges as empty, and
+        # ``split`` cuts the staged keys out of the ranges that are known already.
         self._gaps.learner = None
         if self._gaps.known:
             self._gaps.split(self.staged)
@@ -376,6 +377,9 @@ class CommitQueue(StoreView):
         """Run a *task*: a call of the engine other than a batch, such as the drop of a range. It
         runs before the next batch, so that a drop deletes no row that was staged after it.
 
+        A task that changes rows is a *bypass*: only batches keep the Merkle trees, the cache and
+        the snapshots up to date, so these have to be told of it.
+
         Args:
             changes: the key ranges whose rows it changes.
             on_end: gets its error text. Without it, an error counts as a failed write.
@@ -410,7 +414,6 @@ class CommitQueue(StoreView):
         """Wrap ``work`` on these ranges, so that it first syncs all earlier batches, and the rows
         that the extender adds. Otherwise, after a crash, the store could have the result of
         ``work`` without those earlier rows."""
-        # A *bypass* is a change of rows outside any batch, which the Merkle trees do not see.
         rows = [] if self.extender is None else self.extender.rows_before_bypass(changes)
         if not rows and not self._has_unsynced:
             return work

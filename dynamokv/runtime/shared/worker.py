@@ -142,7 +142,7 @@ class WorkerRuntime(DirectRuntime):
         self._limits: dict[tuple[str, str], m.ManageRequest] = {}
         self._limit_sent: asyncio.Future[Any] | None = None  # the answer to the latest change
         self._path = path = directory.direct_socket
-        self._pool = UnixPool(loop, path, self._member_level)
+        self._pool = UnixPool(loop, path, self._member_feature_level)
         self._table_link = TableLink(loop, path, partial(setattr, self, "table"))
         # Interrupted calls that the core has not heard of yet.
         self._interrupted: set[ThreadFuture] = set()
@@ -160,7 +160,8 @@ class WorkerRuntime(DirectRuntime):
     def node_id(self) -> NodeId:
         return self.core.member
 
-    def _member_level(self) -> int:
+    def _member_feature_level(self) -> int:
+        """The member's protocol version; 0 while it is unknown."""
         return self.state.features.levels.get(MEMBER, 0)
 
     # --- starting ---------------------------------------------------------------------------------
@@ -203,6 +204,8 @@ class WorkerRuntime(DirectRuntime):
         if type(reply) is m.StatusReply:
             self.document = codec.decode(reply.document)
         elif self.document:
+            # No status came, so keep the last one, but mark it as unwell. ``ready_at`` and
+            # ``healthy_at`` list the consistency levels at which the member is ready, or healthy.
             lost = {"healthy": False, "ready": False, "not_ready_because": reply.detail}
             status = {**self.document["status"], **lost, "ready_at": []}
             self.document = {**self.document, "status": status, "healthy_at": []}
@@ -272,7 +275,9 @@ class WorkerRuntime(DirectRuntime):
         This also begins to fetch a newer one."""
         self._refresh_soon()
         if not self.document:
-            raise Unavailable(1, 0, (), "this host's member has not reported its status yet")
+            raise Unavailable(
+                needed=1, got=0, detail="this host's member has not reported its status yet"
+            )
         report: dict[str, Any] = self.document[part]
         return report
 
@@ -385,7 +390,7 @@ class WorkerRuntime(DirectRuntime):
         if self.closed:
             return
         self._pool.close()
-        self._pool = UnixPool(self.loop, self._path, self._member_level)
+        self._pool = UnixPool(self.loop, self._path, self._member_feature_level)
         if up:
             self.fetch_table()
             for request in self._limits.values():

@@ -129,6 +129,6 @@ class Shedding(BackgroundTask):
         # If the page has more than ``VICTIMS_MAX`` such entries, the next page begins at the first
         # entry that is left over.
         victims = [*islice(marked, VICTIMS_MAX)]
-        spared = next(marked, None)
-        self._cursor = page.following if spared is None else spared.key
+        left_over = next(marked, None)
+        self._cursor = page.following if left_over is None else left_over.key
         return victims

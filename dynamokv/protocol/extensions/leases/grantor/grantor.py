@@ -12,6 +12,10 @@ write before that holder has confirmed it, or its lease has ended.
     AskSummary            describe your store, so that I can compare mine with it
     TakeBallots           make all owners promise one Paxos ballot, by sending ``PromiseBallots``
 
+The last two messages prepare local reads. A holder reads keys from its own store only once all
+owners are known to have the same records. For atomic keys, it must also know that no Paxos proposal
+under way can replace them, so it compares the ballots that the owners have promised.
+
 The end of a lease releases the answers that waited only for that lease. This file ends a lease in
 four cases:
 
@@ -61,8 +65,9 @@ class Grantor:
         self._grants = leases.grants
         self._answers = leases.answers
         self._loans = leases.loans
+        own_comparisons = leases.copies.settled  # what this member has found out as a holder
         self._summaries = Summaries(
-            state.ring, state.trees, state.acceptor, state.proposer, leases.copies.settled
+            state.ring, state.trees, state.acceptor, state.proposer, own_comparisons
         )
         self.handlers: dict[type[Any], Any] = {
             wire.LeaseRequest: self._on_request,
