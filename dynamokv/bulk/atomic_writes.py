@@ -106,11 +106,11 @@ class AtomicWrites:
         forecast: IndexForecast | None,
     ) -> None:
         self._handle = store
-        self._store = Internals(store)
+        self._internals = Internals(store)
         self._pace = pace
         self._indexes = indexes
         self._forecast = forecast
-        self._blocked: WrittenNames | None = None
+        self._blocked: WrittenNames | None = None  # the blocked items, with their saved records
         self._catch_up_seconds = CATCH_UP_SECONDS  # how much longer it may wait for clocks
         self._has_warned = False
 
@@ -122,7 +122,7 @@ class AtomicWrites:
         if self._forecast:
             self._forecast.load_indexes({split_name(it)[0] for it in rows})
         else:
-            self._indexes.note_items(rows)  # first rebuilds those that have lost entries
+            self._indexes.note_items(rows)  # rebuilds the unique indexes that have lost entries
         self._write_batch(batch)
         if self._blocked is not None:
             self._blocked.discard(rows)  # an import may repeat a key
@@ -167,7 +167,9 @@ class AtomicWrites:
         while len(cycle) <= limits.TRANSACTION_KEYS_MAX:
             swap = partial(self._replace_all, cycle, blocked)
             try:
-                self._pace.run(partial(repeat_until_committed, self._handle, swap, (), None))
+                self._pace.run(
+                    partial(repeat_until_committed, self._handle, swap, arguments=(), timeout=None)
+                )
             except ValueTooLarge:
                 break
             except UniqueViolation as violation:  # an item needs another unique value too
@@ -178,12 +180,12 @@ class AtomicWrites:
             else:
                 return True
         # The cycle is too large for a transaction. A write without content deletes one item.
-        self._pace.run(partial(ask_atomic, self._store.scope, cycle[0], Action.WRITE))
+        self._pace.run(partial(ask_atomic, self._internals.scope, cycle[0], Action.WRITE))
         return True
 
     def _replace_all(self, names: list[bytes], blocked: WrittenNames, tx: Transaction) -> None:
         """Delete these items of one bucket, and write their saved values."""
-        items = Internals(tx[self._store.adapter_bucket(split_name(names[0])[0])])
+        items = Internals(tx[self._internals.adapter_bucket(split_name(names[0])[0])])
         for name in names:
             items.run(ask_atomic(items.scope, name, Action.WRITE))
         for name in names:
@@ -192,10 +194,10 @@ class AtomicWrites:
             items.run(ask_atomic(items.scope, name, Action.WRITE, saved.value, ANY_VERSION, ttl_ms))
 
     def _ttl_ms(self, expires_ms: int) -> int:
-        return expires_ms and max(1, expires_ms - self._store.clock.wall_ms())
+        return expires_ms and max(1, expires_ms - self._internals.clock.wall_ms())
 
     def _holder_in(self, violation: UniqueViolation) -> bytes:
-        scope = self._store.scope.atomic(violation.bucket, None, None)
+        scope = self._internals.scope.atomic(violation.bucket, ttl=None, timeout=None)
         if violation.partition_key is not None:
             scope = scope.ordered(violation.partition_key)
         return scope.name(violation.key)
@@ -235,7 +237,7 @@ class AtomicWrites:
         """Write one key, and return by how many seconds its version is still behind its version in
         the backup, ``saved.dot.time``. In the reply to a read, ``applied`` means that the key has a
         value."""
-        scope = self._store.scope
+        scope = self._internals.scope
         saved = records.decode(batch.rows[name]).versions[0]
         current = yield from ask_atomic(scope, name, Action.READ)
         batch.largest = max(batch.largest, len(current.content))
@@ -276,4 +278,4 @@ class AtomicWrites:
     def _sweep(self, name: bytes) -> Call[None]:
         """Delete the parts of the large entry that this key had."""
         bucket, key = split_name(name)
-        return Internals(self._store.adapter_bucket(bucket)).large_entries().sweep(key)
+        return Internals(self._internals.adapter_bucket(bucket)).large_entries().sweep(key)

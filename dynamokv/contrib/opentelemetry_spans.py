@@ -255,7 +255,9 @@ class TracedMethod:
             with call:
                 return (yield from steps)
         except GeneratorExit as closed:
-            call.note_error(closed.__context__ or closed)  # what the session has raised
+            # If a request raises, the code that runs this generator closes it while handling that
+            # error. So the real error is the context of the ``GeneratorExit``.
+            call.note_error(closed.__context__ or closed)
             raise
         finally:
             self._end(call, instance)

@@ -16,8 +16,12 @@ A *dot* is the actor and time of a version. The *floor* is a time up to which th
 writes of all actors. In the functions, ``held`` is the record in the store, and ``incoming`` one
 that is to be merged into it. ``ours`` and ``theirs`` are their contexts.
 
-The *head* of a record is all that comes before its values. Most functions here are on the path of
-each request, so they slice the bytes instead of decoding them. They use these shortcuts:
+The *head* of a record is all that comes before its values. A store that is asked for a head returns
+up to ``limits.ROW_HEAD_BYTES`` of the record, so an argument ``head`` may also have some or all of
+the values. ``head_of`` cuts them off.
+
+Most functions here are on the path of each request, so they slice the bytes instead of decoding
+them. They use these shortcuts:
 
     ============================  ==============================================================
     ``record[2:4] == _ONE``       it has one version
@@ -79,8 +83,8 @@ _SINGLE = _ONE + b"\0"
 """Bytes 2 to 4 of a record with one version and fewer than 256 actors. Nearly all records are like
 that, also those of keys that several members write."""
 
-_SINGLE_START = bytes((RECORD_VERSION, 0)) + _ONE
-_PLAIN_START = _SINGLE_START + _ONE
+_ONE_VERSION_START = bytes((RECORD_VERSION, 0)) + _ONE
+_PLAIN_START = _ONE_VERSION_START + _ONE
 
 _ACTOR = slice(_HEAD.size, _HEAD.size + ACTOR_BYTES)
 _TIME = slice(_ACTOR.stop, _HEAD.size + _ENTRY.size)
@@ -112,7 +116,7 @@ VERSION_COUNT, ONE_VERSION = slice(2, 4), _ONE
 """``record[VERSION_COUNT] > ONE_VERSION`` is true for a record with siblings. This expression, too,
 saves a function call."""
 
-_FEW_ACTORS_START = bytes((RECORD_VERSION, 0)) + _SINGLE
+_SINGLE_START = bytes((RECORD_VERSION, 0)) + _SINGLE
 """The first five bytes of a record with one version and fewer than 256 actors."""
 
 _SHORT_HEADS = [
@@ -287,7 +291,7 @@ def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     actor, time = _ENTRY.unpack(dot)
     is_malformed = flags and (flags > TOMBSTONE or length)
     if (
-        start != _FEW_ACTORS_START
+        start != _SINGLE_START
         or is_malformed
         or layout.size + length != len(record)
         or actor == own
@@ -466,7 +470,7 @@ def has_value(record: bytes) -> bool:
 
 def are_single(found: Iterable[bytes]) -> bool:
     """Whether each of these records has exactly one version."""
-    return all(map(bytes.startswith, found, repeat(_SINGLE_START)))
+    return all(map(bytes.startswith, found, repeat(_ONE_VERSION_START)))
 
 
 def beside(record: bytes, joined: bytes) -> bytes:

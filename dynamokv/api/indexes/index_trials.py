@@ -8,6 +8,9 @@ that at the first use:
     an index by a function      the function is tried on the entries (``function_trials.py``)
     an index never created      the ring is searched for old entries (``index_traces.py``)
 
+A class is admitted after a quick check, but it relies on an index only after a *proof*: the class
+reads all items once, in a *pass*, and must find in each the keys that the index has for it.
+
 A trial has to send requests. But a write runs as a plain function within a transaction, and cannot
 wait for their replies. So the write raises ``Untried``, and leaves in ``wanted`` what has to be
 done before the write is repeated.
@@ -251,7 +254,7 @@ class IndexTrials:
                     f"it relies on an index, and has read {count:,} so far: call create_index() "
                     "with this class, best before you deploy it"
                 )
-            yield 0.0
+            yield 0.0  # a call yields a number to pause for that many seconds
 
         return pace
 

@@ -25,6 +25,9 @@ queue.
 The requests of a transaction's commit have no ``PendingWrite``. If such a request is refused as
 ``INDEXED``, ``ask`` raises ``FenceRefusal``.
 
+The actions in ``CHANGES`` change a key outside a transaction. Those in ``HARMLESS`` may be applied
+twice, and so need no token. ``TOUCH`` is in both.
+
 Most arguments of ``ask`` are fields of the request, except:
 
     ``request``     the application's id for a write, or a ``RetryToken``; its hash is the token

@@ -126,7 +126,9 @@ class CallingProcess(Protocol):
     def group(
         self, names: list[bytes], sizes: list[int], put_level: int | None = None
     ) -> list[list[int]]:
-        """The positions of the names, grouped by owners."""
+        """The positions of the names, grouped by owners. Each group fits into one message, to which
+        each name adds its bytes in ``sizes``. ``put_level`` is the consistency level, if the names
+        are written."""
 
 
 class Copies(Protocol):
@@ -179,7 +181,8 @@ class Scope(NamedTuple):
         intercept: set only within a transaction. It takes an atomic request or a batch, and returns
             a call that answers it, so that the request is not sent to the ring.
         indexes: the ``DeclaredIndexes`` of the bucket object, if it has any.
-        catalogs: what the handle knows of stored indexes.
+        catalogs: what the handle knows of stored indexes. Its ``is_upgrading`` tells whether the
+            ring is in a rolling upgrade, which can affect how values are encoded.
         pending: the handle's atomic writes that are under way.
         indexed_write: makes an ``IndexedWrite``, which runs an atomic write as a transaction. It is
             passed in, because the module of that class imports this module.
@@ -503,6 +506,7 @@ def entry_of(
     shown = shown_versions(scope, versions, wall_ms)
     expires_ms = last_expiry_ms(shown)
     if type(scope.serializer) is TypedSerializer:
+        # A put with this context has to keep the stored fields that the bucket's class lacks.
         remember(scope.serializer, name, receipt.context, [version.value for version in shown])
     entry = Entry(
         values=_decoded(scope, name, [version.value for version in alive]),

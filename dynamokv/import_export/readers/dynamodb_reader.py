@@ -188,7 +188,7 @@ def _attributes(found: FoundItem, *, is_first: bool) -> dict[str, Any]:
     where = found.where
     item = {}
     name = ""
-    if found.request:
+    if found.request:  # the file has a request such as ``Delete`` in place of an item
         raise InvalidEntry(f"{where}: an import only puts items: remove this {found.request}")
     if type(found.typed) is not dict:
         raise InvalidEntry(f"{where}: an item must be an object, not {reprlib.repr(found.typed)}")
@@ -202,6 +202,7 @@ def _attributes(found: FoundItem, *, is_first: bool) -> dict[str, Any]:
         )
     with located(lambda: f"{where}, attribute {listed([name])}"):
         for name, typed in found.typed.items():
+            # A hand-written file may leave out the quotes of numbers, and nested type tags.
             item[name] = attribute_value(typed, strict=False)
     return item
 

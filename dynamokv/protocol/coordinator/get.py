@@ -163,7 +163,8 @@ class GetOp(QuorumOperation[NodeState]):
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
-        """Ask another owner instead of this one."""
+        """Ask another owner instead of this one. ``untouched`` says that the peer has certainly
+        done nothing, which makes no difference to a read."""
         if (owner := NodeId(peer)) not in self.waiting:
             return []
         self.waiting.remove(owner)

@@ -163,6 +163,7 @@ class Snapshots:
             elif snapshot.images.is_cut:
                 self._read(origin, snapshot, request)
             else:
+                # ``at_rest`` runs it as soon as no batch is at the disk, and so after the cut.
                 self._queue.at_rest(partial(self._read, origin, snapshot, request))
 
     def close(self) -> None:
@@ -186,15 +187,13 @@ class Snapshots:
         # The queue shows each batch to these images first, so that they can copy the old rows.
         queue.images += (snapshot.images,)
         self._pin()
-        # ``lose`` only records why the snapshot must end. ``_review`` then ends the
-        # snapshot.
+        # ``lose`` only records why the snapshot must end. ``_review`` then ends it.
         if self._is_closed or state.ring.topology is None or request.member != state.node_id:
             snapshot.images.lose(SnapshotLoss.UNFIT)
         if self._review(snapshot):
             if len(self._open) > OPEN_MAX:
                 oldest = min(self._open.values(), key=lambda other: other.asked_at)
                 self._end(oldest, SnapshotLoss.ABANDONED)
-            # ``at_rest`` runs it as soon as no batch is at the disk.
             queue.at_rest(partial(self._cut, snapshot))
             self._later(until - now, partial(self._end_pause, snapshot))
         return snapshot
@@ -242,7 +241,8 @@ class Snapshots:
         def read() -> None:
             nonlocal rows, following
             if request.step == SnapshotStep.HEADS:
-                rows, following = snapshot.images.heads(request.listed, request.start)
+                partitions = request.listed
+                rows, following = snapshot.images.heads(partitions, request.start)
             else:
                 rows = snapshot.images.records(request.keys)
 
@@ -304,7 +304,7 @@ class Snapshots:
 
     def _pin(self) -> None:
         """Pin the partitions of the open snapshots, and no others, if the store has room."""
-        room = self._state.store.room
+        room = self._state.store.room  # its ``lasting_bytes`` is about the size of the data
         has_room = room is None or room.lasting_bytes <= PINNING_SHARE_MAX * room.limit_bytes
         pinning = self._open.values() if has_room else ()
         # The core keeps the rows of these partitions, even if they move to other members.

@@ -117,7 +117,7 @@ async def open_node(
         ConfigError: the address cannot be bound on this machine, or ``data_dir`` is missing.
     """
     require_chosen_storage(config)
-    refuse_second_store(config)
+    refuse_second_store(config)  # workers of one server must not each have a ring of their own
     await previous_member.wait_for_close(config.data_dir, timeout)
     with resources.explained():
         # Check for the free file descriptors of a start. The event loop has its own already.
@@ -212,7 +212,7 @@ async def _build_member(
         try:
             own = await own_address.find(config, transport.names, timeout, known.addresses)
             had_place = _had_place(config, known, own)
-            # Refuse a second site, whose address is served from another data directory.
+            # Refuse a second deployment with the settings of the first, such as a staging copy.
             async with other_site.check_member(config, own, had_place=had_place):
                 bound = await _listen(transport, config, own.bind, known, timeout)
             committer = Committer(engine, config.durability, loop, cold_reads.working_set)
@@ -271,7 +271,7 @@ async def _open_store(config: NodeConfig, *, in_memory: bool) -> StorageEngine:
 
 
 def _volume_of(engine: StorageEngine, config: NodeConfig) -> VolumeRoom | None:
-    """The room of an engine that has a directory, and no bound of its own."""
+    """What measures the disk space of an engine that has files, and no size limit of its own."""
     if isinstance(engine, Bounded) or config.data_dir is None or not has_files(config):
         return None
     return VolumeRoom(engine, config.data_dir.resolve())
@@ -347,6 +347,7 @@ def _follow_space(runtime: MemberRuntime, *, is_new: bool) -> None:
 
 
 def _start_disk_jobs(runtime: MemberRuntime, committer: Committer, config: NodeConfig) -> None:
+    # On a real disk, even a write without an fsync may block.
     committer.may_hang = runtime.state.settings.durable
     if config.durability is Durability.INTERVAL:
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)

@@ -10,7 +10,8 @@ reads of them fail. An edit's ``healed`` ranges leave the quarantine. A lost ran
 some of its keys are readable. ``forgot`` says whether opening the store has found a loss of data
 that the member has yet to handle. ``log_number`` is the oldest write-ahead log that is still
 needed, ``sequence`` the first batch of writes that is in no SSTable, and ``next_number`` the next
-unused file number.
+unused file number. An SSTable's ``dropped`` key ranges were deleted from the store, although the
+file still holds their rows.
 """
 
 from __future__ import annotations
