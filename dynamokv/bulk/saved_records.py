@@ -157,9 +157,9 @@ def plan_writes(
     held: bytes, seal: bytes, saved: list[Version], wall_ms: int, *, replaces: bool
 ) -> SiblingWrites | None:
     """Plan how to write the versions ``saved`` over the ring's record ``held``. Returns None if the
-    ring's record is to stay as it is. The read of ``held`` has also returned ``seal``, and
-    ``token_of`` makes a causal context of the two. With ``replaces``, the saved state overwrites
-    the ring's.
+    ring's record is to stay as it is. ``seal`` came with the read of ``held``: it is the keyed
+    checksum by which the ring recognises a causal context as its own. With ``replaces``, the saved
+    state overwrites the ring's.
 
     Without ``replaces``, a key is written in three cases:
 

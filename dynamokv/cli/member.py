@@ -307,7 +307,9 @@ class _ThreadProxy:
             try:
                 return asyncio.run_coroutine_threadsafe(ask(), self._loop).result(HTTP_SECONDS)
             except TimeoutError:
-                raise dynamokv.ReadFailed(1, 0, (), "the member's event loop is blocked") from None
+                raise dynamokv.ReadFailed(
+                    needed=1, got=0, detail="the member's event loop is blocked"
+                ) from None
 
         return wait
 
@@ -315,13 +317,13 @@ class _ThreadProxy:
 def _reload(node: dynamokv.AsyncNode, arguments: argparse.Namespace) -> None:
     """Reload the rate limits from the settings."""
     try:
-        now, _ = _settings(arguments)
+        reloaded, _ = _settings(arguments)
     except dynamokv.ConfigError as error:
         log.warning("cannot reload the settings, so the rate limits stay as they are: %s", error)
         return
-    node.limit_rate(now.rate_limit)
-    node.limit_rate(now.client_rate_limit, each_client=True)
-    buckets = dict(now.bucket_rate_limits)
+    node.limit_rate(reloaded.rate_limit)
+    node.limit_rate(reloaded.client_rate_limit, each_client=True)
+    buckets = dict(reloaded.bucket_rate_limits)
     for bucket in {*buckets, *dict(node.config.bucket_rate_limits)}:
         node.limit_rate(buckets.get(bucket), bucket=bucket)
 

@@ -45,7 +45,8 @@ def admit(incoming: bytes, ours: Context, horizon: int) -> bytes:
     left = tuple(v for v in versions if v.dot.time >= horizon or covers(ours, v.dot))
     if not left and max(context.values()) < horizon:
         return records.ABSENT
-    # ``pruned`` drops the context entries that the context's floor makes redundant.
+    # A context may have a *floor*, a time up to which it covers the writes of all coordinators.
+    # ``pruned`` drops the entries at or below it, unless a remaining version needs them.
     return records.encode(pruned(left, context))
 
 

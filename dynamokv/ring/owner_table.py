@@ -157,6 +157,7 @@ class OwnerTable:
         in_zone = Counter([self.zones[member] for member in loads.elements()])
         left = self.replicas * len(self.held) - loads.total()
         by_remainder = sorted(loads, key=lambda member: -(self.shares[member] % COPY))
+        # First bring each zone up to the fewest copies that it must hold, then hand out the rest.
         for limits in (self._low, self._high):
             for member in by_remainder:
                 zone = self.zones[member]
@@ -311,13 +312,13 @@ class OwnerTable:
 
     def _add(self, partition: int, member: int) -> None:
         self.held[partition].append(member)
-        self._load(member, COPY)
+        self._change_load(member, COPY)
 
     def _remove(self, partition: int, member: int) -> None:
         self.held[partition].remove(member)
-        self._load(member, -COPY)
+        self._change_load(member, -COPY)
 
-    def _load(self, member: int, change: int) -> None:
+    def _change_load(self, member: int, change: int) -> None:
         del self._order[bisect_left(self._order, self._rank(member))]
         self._excess[member] += change
         insort(self._order, self._rank(member))

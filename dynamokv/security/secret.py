@@ -20,7 +20,7 @@ from typing import Final
 SECRET_PREFIX: Final = "dynamokv-secret-"
 PUBLIC_PREFIX: Final = "dynamokv-public-"
 
-_SHOWN: Final = rf"(?i){SECRET_PREFIX}\w+"
+_SECRET_PATTERN: Final = rf"(?i){SECRET_PREFIX}\w+"
 
 KEY_BYTES: Final = 32
 CHECKSUM_BYTES: Final = 3
@@ -83,7 +83,7 @@ class Secret:
 def masked(text: str) -> str:
     """Hide all secrets in a message. An error may quote the value of a setting, and a user may have
     put a secret into that setting by mistake."""
-    return re.sub(_SHOWN, f"{SECRET_PREFIX}...", text)
+    return re.sub(_SECRET_PATTERN, f"{SECRET_PREFIX}...", text)
 
 
 def encoded(key: bytes, prefix: str) -> str:

@@ -80,19 +80,26 @@ def _renewed_if_damaged(scope: Scope, catalog: BucketCatalog) -> BucketCatalog:
     # reached, so a catalog below the fence was lost. And if a ready index or feed was created in a
     # version above the fence, then the fence does not make writers keep it up to date.
     created = [it.created for it in catalog.indexes if it.state == "ready"]
+    # A feed's id is the version of the catalog in which the feed was created.
     created += [it.id for it in catalog.feeds if it.state == "ready"]
     if catalog.version < fence or max(created, default=0) > fence:
         return catalog.renewed(catalogs.new_version(scope))
     return catalog
 
 
-def _change_fence(scope: Scope, version: int, *, lifts: bool) -> Call[None]:
+def _change_fence(scope: Scope, catalog_version: int, *, lifts: bool) -> Call[None]:
     now = scope.clock.monotonic
     bucket = split_name(scope.prefix)[0]
     deadline = now() + scope.budget_ms / 1000
     while (left_ms := round((deadline - now()) * 1000)) > 0:
+        # ``id`` and ``version``, the ring's version, are filled in when the request is sent.
         reply = yield FenceRequest(
-            id=0, version=0, budget_ms=left_ms, bucket=bucket, catalog_version=version, lifts=lifts
+            id=0,
+            version=0,
+            budget_ms=left_ms,
+            bucket=bucket,
+            catalog_version=catalog_version,
+            lifts=lifts,
         )
         if type(reply) is FenceReply and reply.is_done:
             return
@@ -101,4 +108,6 @@ def _change_fence(scope: Scope, version: int, *, lifts: bool) -> Call[None]:
             raise error_of(reply)
         yield PAUSE_SECONDS
     text = "the voters have not agreed on the bucket's indexes and feeds in time"
-    raise Unavailable(1, 0, (), f"{text}: start those that are down, and repeat the call")
+    raise Unavailable(
+        needed=1, got=0, detail=f"{text}: start those that are down, and repeat the call"
+    )

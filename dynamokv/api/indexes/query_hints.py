@@ -127,22 +127,26 @@ class QueryHints:
 
     def _wrong_bound(self, key: bytes) -> str:
         # An entry's key is the item's sort key in the index, a space, and a tie-breaker.
-        order = key.decode(errors="replace").partition(" ")[0]
+        entry_sort_key = key.decode(errors="replace").partition(" ")[0]
         for name, bound in self._bounds.items():
-            if cure := _cure(name, bound, order):
-                found = f"the sort key {_described(order)}" if order else "no sort key"
+            if cure := _cure(name, bound, entry_sort_key):
+                found = (
+                    f"the sort key {_described(entry_sort_key)}"
+                    if entry_sort_key
+                    else "no sort key"
+                )
                 return f"the bound {name}= is {_described(bound)}, and entries have {found}: {cure}"
         return ""
 
 
-def _cure(argument: str, bound: str, order: str) -> str:
-    """The advice for the error message if a bound does not fit ``order``, the sort key of an entry.
-    Empty if it fits."""
+def _cure(argument: str, bound: str, entry_sort_key: str) -> str:
+    """The advice for the error message if a bound does not fit the sort key of an entry. Empty if
+    it fits."""
     given = _types(bound)
-    found = _types(order)
+    found = _types(entry_sort_key)
     if not found:
         return "leave the bound out, or give the index a sort key"
-    if _is_encoded_twice(bound) and not _is_encoded_twice(order):
+    if _is_encoded_twice(bound) and not _is_encoded_twice(entry_sort_key):
         return "pass plain values, without sort_key(), and an included end as through="
     if argument == "equals" and len(given) != len(found):
         return "pass all parts as a tuple, or the first ones as prefix=(part,)"

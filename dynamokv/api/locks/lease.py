@@ -285,8 +285,8 @@ class Lease:
             # The lease is lost, but the application may still be at work until it releases.
             yield math.inf
         if not self.wanted:
-            self._end_term()
-            yield from self._give_back(self._version, self._uncertain, leaves=True)
+            self._stop_holding()
+            yield from self._give_back(self._version, self._uncertain, leave_on_failure=True)
         self._leave()
         self.scheduler.on_close.pop(self._on_close, None)
         self.scheduler.on_ring_lost.pop(self._on_ring_lost, None)
@@ -344,7 +344,9 @@ class Lease:
         # The ring has granted the lease too late, or nobody wants it any more.
         if version:
             self._in_background(self._give_back(version, None))
-            self._attempt_failed(Indeterminate(1, 0, (), "the reply took longer than ttl"))
+            self._attempt_failed(
+                Indeterminate(needed=1, got=0, detail="the reply took longer than ttl")
+            )
         else:
             self._attempt_failed(None)
         return False
@@ -369,7 +371,9 @@ class Lease:
             self._abort(copy(error))  # other waiters may raise it too
         # ``asked`` is when the attempt that still awaits its answer began; infinite without one.
         elif self._now() - self._waiters.asked >= REPLY_SECONDS / 2:
-            self._abort(Unavailable(0, 0, (), f"no reply for the lock {self._name!r} in time"))
+            self._abort(
+                Unavailable(needed=0, got=0, detail=f"no reply for the lock {self._name!r} in time")
+            )
         else:
             self._abort(False)
 
@@ -428,7 +432,7 @@ class Lease:
             if waiters := Waiters.find(self.scheduler, self._key):
                 waiters.wake()
 
-    def _end_term(self) -> None:
+    def _stop_holding(self) -> None:
         """Stop the timer. If the lease expired unnoticed while the process was paused, report that
         loss first."""
         if self.lost:
@@ -438,7 +442,7 @@ class Lease:
             self._timer.cancel()
 
     def _stop(self, future: Future | None) -> None:
-        self._end_term()
+        self._stop_holding()
         self._answer(False)
         if future is not None:
             self._releasing.append(future)
@@ -480,15 +484,17 @@ class Lease:
         its version, and that lease is given back. If not, the ring remembers the token as refused,
         so the first write cannot be applied later."""
         void = attempt._replace(expected=_NO_SUCH_VERSION)
-        version = yield from self._persist(lambda: self._send(void, again=True))
+        version = yield from self._retry(lambda: self._send(void, again=True))
         yield from self._give_back(version or 0, None)
 
-    def _give_back(self, version: int, renewal: _Write | None, leaves: bool = False) -> Call[None]:
+    def _give_back(
+        self, version: int, renewal: _Write | None, leave_on_failure: bool = False
+    ) -> Call[None]:
         """Delete the lease if it has this version, or the version that ``renewal`` made.
         ``renewal`` is a write whose outcome is unknown, so it is repeated first to learn that
         version."""
         if renewal is not None:
-            version = (yield from self._persist(lambda: self._send(renewal), leaves)) or 0
+            version = (yield from self._retry(lambda: self._send(renewal), leave_on_failure)) or 0
 
         def delete() -> Call[None]:
             call = atomic_calls.ask(self._scope, self._name, None, Action.WRITE, expected=version)
@@ -497,12 +503,14 @@ class Lease:
                 waiters.on_release(done.version)
 
         if version:
-            yield from self._persist(delete, leaves)
+            yield from self._retry(delete, leave_on_failure)
 
-    def _persist[T](self, call: Callable[[], Call[T]], leaves: bool = False) -> Call[T | None]:
+    def _retry[T](
+        self, call: Callable[[], Call[T]], leave_on_failure: bool = False
+    ) -> Call[T | None]:
         """Repeat a call until it succeeds. Give up after ``ttl``, because by then the lease has
-        expired by itself. With ``leaves``, the callers of ``release`` do not wait beyond the first
-        failure."""
+        expired by itself. With ``leave_on_failure``, the callers of ``release`` do not wait beyond
+        the first failure."""
         until = self._now() + self._ttl
         pauses = self._backoff(*BACKOFF_SECONDS)
         while True:
@@ -511,7 +519,7 @@ class Lease:
             except DynamoKVError as error:
                 if self._releasing:
                     log.warning("cannot release the lock %r yet: %s", self._name, error)
-                if leaves:
+                if leave_on_failure:
                     self._leave()
             if self._now() >= until or self.scheduler.closed:
                 return None
@@ -570,7 +578,7 @@ class Candidacy(Lease):
             yield from super()._hold()
             if not self._active:
                 return
-            self._end_term()
+            self._stop_holding()
             while self._active and self._in_on_lost:
                 yield math.inf
             self._in_background(self._give_back(self._version, self._uncertain))

@@ -125,10 +125,10 @@ class StoredObject:
             self.collect(route, value.get_secret_value(), plain, stored, declared)
         elif type(plain) is dict:
             stored = stored if type(stored) is dict else {}
-            names = declared.stored_names(value)
+            field_paths = declared.stored_names(value)  # empty unless the value is an object
             if (fields := fields_of(value)) is not None:
                 self._add(route, value, plain, origin_of(value), fields, stored, declared)
-            elif names:
+            elif field_paths:  # a ``TypedDict``
                 self._add(route, value, plain, declared.variant_of(value), value, stored, declared)
             elif isinstance(value, Mapping) and len(value) == len(plain):
                 # If a validator has changed the keys, match the stored entries by their order.
@@ -151,6 +151,7 @@ class StoredObject:
         step = IN_LIST
         if isinstance(value, (set, frozenset)):
             step, stored = IN_SET, stored and _in_order_of(value, stored, items)
+        # In a tuple of fixed length, or a named tuple, the position identifies an item.
         is_fixed = declared.is_fixed_tuple(value) or hasattr(value, "_fields")
         for at, parts in enumerate(zip(value, plain, _padded(stored, plain), strict=True)):
             if is_fixed:
@@ -236,6 +237,7 @@ def _unread(paths: list[tuple[str, list[Any]]], stored: Any, is_in_place: bool) 
     is_dict = type(stored) is dict
     parts = {}
     for step in stored if is_dict else range(len(stored)):
+        # A path may also name an item of a list from its end, as -1 does.
         steps = (step,) if is_dict else (step, step - len(stored))
         tails = [(field, path[1:]) for field, path in paths if path[0] in steps]
         parts[step] = _unread(tails, stored[step], is_in_place)
@@ -261,6 +263,7 @@ def _first_path(paths: list[list[Any]], stored: Any) -> list[Any]:
     """The path from which a field is read: the first that exists. Empty if none does."""
     for path in paths:
         with ignoring(LookupError, TypeError):
+            # A text can be indexed too, but a path does not lead into it.
             if not isinstance(reduce(getitem, path[:-1], stored), (str, bytes)):
                 reduce(getitem, path, stored)
                 return path

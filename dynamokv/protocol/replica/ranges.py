@@ -83,8 +83,9 @@ def read_range(state: NodeState, prefix: bytes, wanted: FetchRange | ListRange) 
             # The walk may also yield a key without a record, which only advances the cursor.
             if record:
                 bytes_left -= size_of(record)  # The caller may read all that is listed at once.
-                # ``is_passing``: each version is a tombstone, or has an expiry. A delete is
-                # accepted if this member has promised no higher ballot.
+                # ``is_passing``: each version is a tombstone, or has an expiry.
+                # ``is_accepted_delete``: the key is deleted, and this member has promised no
+                # ballot above that of the delete.
                 if is_atomic and is_passing(record) and state.is_accepted_delete(key, record):
                     doubtful.append(sort_key + digest(record).to_bytes(DIGEST_BYTES))
                 elif is_atomic:

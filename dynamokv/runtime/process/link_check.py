@@ -205,6 +205,7 @@ class LinkCheck:
             return
         self._paused_at = paused_at
         self._check_deadline = self._beat_at + CHECK_SECONDS
+        # A peer that needs no probe has a link that has worked throughout the pause.
         self._answered_at = inf if self._silent == peers else paused_at
         # A link worked before the pause if it still seems to be up, or has changed since the pause
         # began.
@@ -244,7 +245,7 @@ class LinkCheck:
             self._count_answers()
 
     def _note_answer(self, peer: NodeId, frame: bytes) -> None:
-        with suppress(ValueError):  # the executor has counted it
+        with suppress(ValueError):  # a malformed frame, which the runtime has logged already
             for message in FrameReader().messages(frame):
                 if type(message) is m.Identified and message.id == self._probe.id:
                     # A client needs no topology first: its coordinator redirects it.

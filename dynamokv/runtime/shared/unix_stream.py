@@ -46,6 +46,7 @@ DESCRIPTOR_SHARE: Final = 1 / 8
 _LENGTH: Final = Struct(">I")
 _FRAME: Final = slice(_LENGTH.size, None)
 _HEAD: Final = frames.head(frames.NO_TAG, frames.NO_SENDER)
+"""The header of every frame. Its fields for the ring and the sender are left blank."""
 
 _NO_SIGPIPE: Final[int] = getattr(socket, "MSG_NOSIGNAL", 0)
 """An application may have restored the default action of ``SIGPIPE``, which ends the process."""
@@ -75,7 +76,8 @@ class UnixStream:
     from closing it.
 
     Its methods raise ``OSError`` if the connection has ended. ``writers`` are the functions that
-    encode messages in the format of the release at the other end.
+    encode messages in the format of the release at the other end. They write the previous
+    release's format until the caller has learned the other end's feature level, and replaces them.
     """
 
     def __init__(self, connection: socket.socket) -> None:

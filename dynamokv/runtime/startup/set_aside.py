@@ -149,7 +149,9 @@ def _begin(files: RealFiles, target: Path, addresses: Iterable[str], *, keep: bo
 
 def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
     target = directory / UNFINISHED
-    if not (target / ADDRESSES).exists():  # a crash came before the decision was stored
+    # ``_begin`` writes ``ADDRESSES`` last. Without that file, a crash may have come before the
+    # choice between ``KEEP`` and ``HANDED_OVER`` was stored, so take the safe one.
+    if not (target / ADDRESSES).exists():
         write_file(files, target / KEEP, [])
     for name in files.list_dir(directory):
         if _is_of_store(directory / name, config):

@@ -152,6 +152,7 @@ async def suspend_task(
     has_backlog = waiting.count >= WATCHED_FROM
     if has_backlog and not waiting.admits():
         await waiting.before_refusal()  # or a task that keeps retrying would starve the others
+        # A request that was never submitted has no id, hence the 0.
         return [Failed.because(0, *runtime.state.overloaded(TOO_MANY_TASKS))] * len(messages)
     if (call := traced_call.get()) and messages:
         call.note_wait()
@@ -215,7 +216,8 @@ def before_sending[T](messages: list[Any], get: Callable[[], T]) -> T:
 
 
 def _local_replies(runtime: Runtime, messages: list[Any]) -> list[Any] | None:
-    """The replies from the read table, if it has all of them. Any thread may call."""
+    """The replies from the read table, if it has all of them. Any thread may call. The requests are
+    not submitted, so each reply has the id 0."""
     table = runtime.table
     replies = []
     for message in messages:

@@ -30,8 +30,8 @@ TIMERS_MAX: Final = 65_536
 """The most timers that a node keeps, at about 300 bytes each. A released lease needs none."""
 
 _UNTIMED_MS: Final = 1
-"""A stored lease may have this value in place of its ``ttl``. It then gets no timer, and ends at
-its stored wall time."""
+"""The placeholder that a holder sends as the value of its lease, and that ``with_ttl_as_value``
+replaces. A lease that is stored with this value gets no timer, and ends at its stored wall time."""
 
 
 class _Timer(NamedTuple):

@@ -39,7 +39,8 @@ _KEEP_THE_SESSION: Final = (FailedCode.RATE_LIMITED, FailedCode.OVERLOADED)
 
 
 class _Relayed(NamedTuple):
-    """A poll of the application that was sent to ``member``, and is unanswered."""
+    """A poll of the application that was sent to ``member``, and is unanswered. ``ticket`` is the
+    number of the application's call, under which it gets the reply."""
 
     ticket: int
     poll: Poll
@@ -151,6 +152,7 @@ class PollRelay:
         return effects
 
     def _fail(self, id: int, why: str) -> list[Effect]:
+        # The id 0 is a placeholder, which ``_reply`` replaces by the ticket.
         return self._reply(id, Failed.because(0, FailedCode.UNAVAILABLE, why))
 
     def _note_behind(self, route: _Route, news: News) -> bool:

@@ -9,6 +9,9 @@ of them need not overlap a quorum of the old owners. So a partition moves from i
     joint     requests need a quorum of both; the next owners compare again, and are *complete*
     settled   the next owners are the owners
 
+Records are numbered by their *epoch*. A partition's *version* is the last epoch that changed which
+owners its quorums count.
+
 A few members, the *voters*, choose each record. The leader is the first voter that is up. At each
 ``tick``, the leader builds the next record from *steps*, which are functions from one record to the
 next. Some steps were asked for (``Wanted``), such as a join, and ``_next_record`` finds the others.
@@ -157,6 +160,7 @@ class NextPhase(Enum):
     """It stays in the phase copying until a member is back."""
     JOINT = "joint"
     POSTPONED = "postponed"
+    """It returns from joint to copying, because a next owner is silent."""
     INCOMPLETE = "incomplete"
     """It stays joint until more copies are complete."""
     SETTLED = "settled"

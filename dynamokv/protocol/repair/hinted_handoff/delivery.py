@@ -87,7 +87,8 @@ def fallback_replicas(
     able = (
         {node for node in state.peers.up if not state.why_not(node)} - own_copies - {state.node_id}
     )
-    # A fallback has to be as durable as the owners, and must not be departing.
+    # A fallback has to be as durable as the owners, and must not be departing. ``requested`` has
+    # the owners that requests ask. ``replicas`` adds the next owners, once they take writes too.
     able &= state.ring.stand_ins(state.ring.requested[partition])
     if not able:
         return {}

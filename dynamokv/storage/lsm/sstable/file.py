@@ -277,7 +277,7 @@ class TableFile:
         try:
             data = self.read_at(0, HEADER_BYTES)
         except TableDamaged as error:
-            return Header(bytes(SALT_BYTES), 0, error.reason)
+            return Header(salt=bytes(SALT_BYTES), sequence=0, fault=error.reason)
         try:
             return decode_header(data, FileKind.TABLE)
         except CorruptionError as error:
