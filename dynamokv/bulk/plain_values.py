@@ -39,7 +39,7 @@ from dynamokv.api.serializers.atoms import detail_of
 MARK: Final = "$"
 STORED: Final = "$stored"
 
-_DECIMAL_BELOW: Final = 10**4300
+_JSON_INT_LIMIT: Final = 10**4300
 """Python's ``json`` module can neither write nor read an integer of this size or larger."""
 
 JSON_TYPES: Final = frozenset({type(None), bool, int, str})
@@ -54,7 +54,7 @@ def plain(value: Any, types: frozenset[type], *, lenient: bool = False) -> Any:
         TypeError: a part of the value has a type for which there is no mark.
     """
     kind = type(value)
-    if kind is int and abs(value) >= _DECIMAL_BELOW and bytes not in types:  # CBOR has any size
+    if kind is int and abs(value) >= _JSON_INT_LIMIT and bytes not in types:  # CBOR has any size
         return {"$int": hex(value)}
     if kind in types and (kind in JSON_TYPES or not _has_details(value)):
         return value

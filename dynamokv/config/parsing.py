@@ -407,7 +407,7 @@ def path(value: Any) -> Path:
     """A path. ``~`` is the home directory."""
     if not isinstance(value, (str, Path)):
         raise ValueError(f"must be a path, not {repr_of(value)}")
-    typed = Path(value)
+    literal = Path(value)
     word = unquoted(str(value))
     if SECRET_PREFIX in word.lower():
         raise ValueError("must be a file path, but the value is a secret: pass it as secret=...")
@@ -425,11 +425,11 @@ def path(value: Any) -> Path:
             f"must be a valid path, but no such user exists in {repr_of(value)}"
         ) from None
     is_template = re.search(r"://|\$[\w({]", word) is not None
-    if typed != meant or is_template:
+    if literal != meant or is_template:
         # A directory with this literal name may hold the data of a ring.
         with ignoring(OSError):
-            if typed.exists():
-                return typed
+            if literal.exists():
+                return literal
     if is_template:
         raise ValueError(
             f"must be a plain path, without a $variable or URL scheme, not {repr_of(value)}"
@@ -454,8 +454,8 @@ def _has_stray_text(word: str) -> bool:
         before = word[: found.start()]
         rest = word[found.start() :]
         name = rest[0] + rest[1:].partition("/")[0]  # up to the end of this part of the path
-        is_clear = not before or (found[1] is not None and has_remark(rest))
-        if not _exists(before + name) and (is_clear or _exists(before.rstrip())):
+        is_surely_stray = not before or (found[1] is not None and has_remark(rest))
+        if not _exists(before + name) and (is_surely_stray or _exists(before.rstrip())):
             return True
     return False
 

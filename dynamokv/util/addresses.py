@@ -110,7 +110,8 @@ def is_loopback(host: str) -> bool:
 
 def is_only_for_binding(host: str) -> bool:
     """Whether libzmq can bind this host although peers cannot connect to it: a wildcard, or the
-    name of a network interface of this machine, such as ``eth0``."""
+    name of a network interface of this machine, such as ``eth0``. If the machine itself has that
+    name too, peers can connect to it."""
     if host in EVERYWHERE:
         return True
     try:

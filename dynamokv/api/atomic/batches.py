@@ -91,6 +91,7 @@ def batch_get(
         part := [*islice(unread, limits.BATCH_ITEMS_MAX)]
     ) and scope.clock.monotonic() < deadline:
         reads = dict.fromkeys(map(missed.__getitem__, part), PLAIN)
+        # ``ask_all`` is given ``ask``, the call for a single key, to avoid a circular import.
         answers = yield from ask_all(
             ask, scope, reads, Action.READ, _seconds_until(scope, deadline)
         )
@@ -128,13 +129,14 @@ class _Found:
     def add(self, key: Key, answer: Answer | None) -> bool:
         """Take the answer for a key, if there is one. Returns whether a step has ended, after which
         the caller lets the event loop run."""
-        self._step_bytes += batches.LOOKUP_BYTES
+        self._step_bytes += batches.LOOKUP_BYTES  # the fixed cost of a key, expressed in bytes
         if isinstance(answer, AtomicDone):
             _, _, _, content, self._expiries[key] = answer
             self._step_bytes += len(content)
             if content:
                 self._contents[key] = content
             else:
+                # Each missing key gets its own copy of a mutable default, such as a list.
                 self._result[key] = unshared(self._default, self._scope.serializer)
         elif answer is not None:
             self._result.errors[key] = answer
@@ -184,7 +186,9 @@ def batch_delete(
 def page_of_items(scope: Scope, pages: Pages, session: Access) -> Call[list[tuple[Key, Any]]]:
     """The next page of keys, with their values."""
     keys = yield from pages.keys(session)
-    found = yield from batch_get(session, scope, keys, _GONE, None, expiries=pages.expiries)
+    found = yield from batch_get(
+        session, scope, keys, default=_GONE, timeout=None, expiries=pages.expiries
+    )
     raise_for_page(scope.prefix, keys, found.errors)
     return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
@@ -206,7 +210,7 @@ def clear(session: Access, scope: Scope, prefix: Key = "") -> Call[int]:
 
 def delete_all(scope: Scope, keys: Iterable[Key]) -> Call[int]:
     """Delete these keys, or raise. Returns how many had a value."""
-    deleted = yield from batch_delete(scope, keys, None)
+    deleted = yield from batch_delete(scope, keys, timeout=None)
     deleted.raise_for_errors()
     return sum(deleted.values())
 
@@ -233,13 +237,13 @@ def _write(
             if scope.clock.monotonic() >= deadline:
                 break
             writes = dict(zip(map(names.__getitem__, part), part.values(), strict=True))
-            of_part = {name: reserved[name] for name in writes} if reserved else None
+            reserved_for_part = {name: reserved[name] for name in writes} if reserved else None
             # Before the first of several parts is sent, reserve the keys of all later parts.
             if not reserved and len(part) < len(names) and scope.intercept is None:
                 reserved = scope.pending.reserve(it for it in names.values() if it not in writes)
             seconds = _seconds_until(scope, deadline)
             answers = yield from ask_all(
-                ask, scope, writes, Action.WRITE, seconds, reserved=of_part
+                ask, scope, writes, Action.WRITE, seconds, reserved=reserved_for_part
             )
             for key, answer in zip(part, answers, strict=True):
                 if type(answer) is errors.RateLimited:

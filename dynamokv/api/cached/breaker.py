@@ -39,7 +39,8 @@ SLOW_SECONDS: Final = 0.1
 """A failure counts as slow if it took at least this long, or at least half of the timeout."""
 
 BACKOFF_SECONDS: Final = (0.01, 0.25)
-"""The first and the longest pause before an overloaded ring is asked again."""
+"""The first and the longest pause before an overloaded ring is asked again. A lookup
+(``lookup.py``) backs off from the one to the other. The probe always takes the longest."""
 
 WARNING_SECONDS: Final = 30.0
 """The least time between two warnings of one handle."""

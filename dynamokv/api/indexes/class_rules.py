@@ -35,7 +35,8 @@ from dynamokv.api.plumbing.key_errors import describe_key
 from dynamokv.api.typed.field_readings import ANY, type_of
 
 type Types = dict[str, set[str]]
-"""The stored types of one value, for each path of an index."""
+"""The stored types of one value, for each path of an index. ``MISSING`` is the type of a field
+that the value lacks, and ``ANY`` a type or kind that is not known."""
 
 _NEW_FIELD: Final = (
     "keep the field as it was, and add a new field with a new index; or call drop_index(), "
@@ -94,7 +95,8 @@ class ClassRules:
         return ""
 
     def check_value(self, item: bytes, before: bytes, after: bytes, types: Types) -> None:
-        """Raise ``UsageError`` unless an item may get the content ``after``, with these types."""
+        """Raise ``UsageError`` unless an item may get the content ``after``, with these types.
+        ``item`` names the item in the error, and ``before`` is its content so far."""
         for path, kinds in self._other_kinds.items():
             if not {*kinds_of(types[path])} <= {*kinds, ANY}:
                 self._check_kind(path, item, before, after)

@@ -57,7 +57,8 @@ def clear_cache(
     session: Access, scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()
 ) -> Call[None]:
     """Delete the keys with this prefix. If ``lengths`` is given, delete only the keys whose
-    remainder after the prefix has one of these lengths."""
+    remainder after the prefix has one of these lengths. A cached function passes the lengths of
+    its argument digests, to spare other keys that merely begin like its own."""
     pages = Pages(scope, prefix, with_hidden=True)
     keys = list[Key]()
     may_mark = True
@@ -71,11 +72,11 @@ def clear_cache(
                 return
             may_mark = False
         if pages.over or not may_mark:
-            (yield from batch_delete(scope, keys, None)).raise_for_errors()
+            (yield from batch_delete(scope, keys, timeout=None)).raise_for_errors()
             keys = []
     sweep = large.sweep()
     is_small = may_mark  # a large cache gets here only if the ring could make no mark
-    yield from _finish_in_background(session, sweep, TIDYING_STEPS) if is_small else sweep
+    yield from (_finish_in_background(session, sweep, TIDYING_STEPS) if is_small else sweep)
 
 
 def _needs_mark(pages: Pages, keys: int, large: LargeEntries) -> Call[bool]:

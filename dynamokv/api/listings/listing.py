@@ -53,7 +53,8 @@ then 1.6 %."""
 
 FULL_PAGE_ROWS: Final = 8 * limits.SCAN_PAGE_ITEMS
 """The least that a full page adds to ``Pages.rows``. A full page may show few rows, because it
-leaves out deleted ones."""
+leaves out deleted ones. An owner reads ``2 * SCAN_PAGE_ITEMS`` rows for a page, and counts four
+deleted rows as one."""
 
 _GONE: Final = object()
 
@@ -229,13 +230,20 @@ class Pages(ExpiringPages):
         """The next page of keys, with their values."""
         keys = yield from self.keys(session)
         found = yield from batches.batch_get(
-            session, self._scope, keys, _GONE, None, None, self.noting_expiries()
+            session,
+            self._scope,
+            keys,
+            default=_GONE,
+            consistency=None,
+            timeout=None,
+            value_of=self.noting_expiries(),
         )
         raise_for_page(self._scope.prefix, keys, found.errors)
         return [(key, value) for key in keys if (value := found[key]) is not _GONE]
 
     def _go_back(self, key: Key, count: int) -> None:
-        """Let the next page begin with this key, whose result has expired before its use."""
+        """Let the next page begin with this key, whose result has expired before its use. The
+        base class calls this."""
         self._first = (self._scope.name(key), b"")
         self._ahead = None
 
@@ -386,11 +394,12 @@ def pages_to_clear(session: Access, scope: Scope, prefix: Key) -> Call[list[Page
 
 
 def _delete_all(session: Access, scope: Scope, pages: Pages) -> Call[int]:
+    # ``of_any_kind`` takes the keys as they are stored, which is how items are listed.
     options = writing(scope.of_any_kind())
     while not pages.over:
         # Several pages make one batch, whose requests are then full, and cost less for each key.
         keys: list[Key] = []
         while not pages.over and len(keys) < limits.BATCH_ITEMS_MAX - FULL_PAGE_ROWS:
             keys += yield from pages.keys(session)
-        (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
+        (yield from batches.batch_delete(session, options, keys, timeout=None)).raise_for_errors()
     return pages.shown

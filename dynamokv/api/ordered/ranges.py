@@ -101,7 +101,7 @@ class RangePages(ExpiringPages):
         if stem := self._bound("prefix", prefix):
             self._narrow(stem, end_of_prefix(stem))
         if cursor := self._bound("after", after):
-            self._pass(cursor)
+            self._go_on_after(cursor)
 
     def keys(self, session: Access) -> Call[list[Key]]:
         """The next page of sort keys. It may be empty. A key is listed as ``doubtful`` if some
@@ -123,7 +123,14 @@ class RangePages(ExpiringPages):
         # An owner with a read lease has sent the records of the first few keys. The rest are read.
         known = dict(zip(keys, listed.records, strict=False))
         found = yield from batches.batch_get(
-            session, self._scope, keys, GONE, None, None, self.noting_expiries(), known
+            session,
+            self._scope,
+            keys,
+            default=GONE,
+            consistency=None,
+            timeout=None,
+            value_of=self.noting_expiries(),
+            known=known,
         )
         return self._take_items(keys, found)
 
@@ -148,7 +155,7 @@ class RangePages(ExpiringPages):
 
     def _delete(self, session: Access, keys: Sequence[Key]) -> Call[int]:
         options = writing(self._scope)
-        (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
+        (yield from batches.batch_delete(session, options, keys, timeout=None)).raise_for_errors()
         return len(keys)
 
     def _list(self, wall_ms: int, *, with_records: bool = False) -> Call[RangeListed]:
@@ -177,7 +184,7 @@ class RangePages(ExpiringPages):
         # deleted keys before the next item.
         self._page_items = max(self._page_items, 2 * len(reply.sort_keys))
         if reply.cursor:
-            self._pass(reply.cursor)
+            self._go_on_after(reply.cursor)
         else:
             self.over = True
         return reply
@@ -215,12 +222,11 @@ class RangePages(ExpiringPages):
             self._start = first
         self._left += count
 
-    def _pass(self, cursor: bytes) -> None:
-        """Go on after this sort key."""
+    def _go_on_after(self, sort_key: bytes) -> None:
         if self._reverse:
-            self._narrow(start=b"", stop=cursor)
+            self._narrow(start=b"", stop=sort_key)
         else:
-            self._narrow(start=cursor + b"\0", stop=b"")
+            self._narrow(start=sort_key + b"\0", stop=b"")
 
     def _narrow(self, start: bytes, stop: bytes) -> None:
         """Intersect the rest of the range with this one. An empty ``stop`` is no bound."""

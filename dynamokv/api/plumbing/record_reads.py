@@ -39,7 +39,12 @@ def read_records(
     until = scope.clock.monotonic() + scope.budget_ms / 1000
     while left := [name for name in names if name not in found]:
         if scope.clock.monotonic() > until:
-            raise ReadFailed(1, 0, (), "timed out reading a batch of records from the ring")
+            raise ReadFailed(
+                needed=1,
+                got=0,
+                failed=(),
+                detail="timed out reading a batch of records from the ring",
+            )
         # Each group has the positions of names with the same owners. The zeros are the sizes of
         # values, of which a read sends none.
         groups = session.group(left, [0] * len(left))

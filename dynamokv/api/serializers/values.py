@@ -114,7 +114,7 @@ list without running Python code. That version is recognised by ``value_sharing`
 
 _DEFAULT: Final = bytes.fromhex("ff8e1d6ac35b97f0")
 _DEFAULT_WITH_TUPLES: Final = bytes.fromhex("ff8e1d6ac35b97f1")
-_OWN: Final = bytes.fromhex("ff3ce7904ab21df8")
+_CUSTOM: Final = bytes.fromhex("ff3ce7904ab21df8")
 """Marks, which are stored forever. They are random, so that no unmarked value has one by
 chance. Their first byte starts no CBOR item, so a value with this header is never taken for CBOR.
 """
@@ -294,13 +294,13 @@ class Undecoded:
 
     def dumps(self, value: object, /) -> bytes:
         """The bytes without their mark, which ``encode_value`` adds again."""
-        if not isinstance(value, bytes) or not value.startswith(_OWN):
+        if not isinstance(value, bytes) or not value.startswith(_CUSTOM):
             raise ValueError("the value was not written by a custom serializer")
         return value[_MARK_BYTES:]
 
     def loads(self, data: bytes, /) -> bytes:
         """The bytes with their mark, which ``decode_value`` has removed."""
-        return _OWN + data
+        return _CUSTOM + data
 
 
 class Revision:
@@ -343,6 +343,8 @@ class TypedSerializer:
             completed, value = value.completed, value.value
         # A custom serializer may compress repeated parts, and support no other types than JSON's.
         is_custom = self.inner is not CBOR
+        # ``measure`` refuses a value that repeats too much. It returns a summary of the value, by
+        # which ``check`` quickly compares it with what is read back.
         outline = kind.measure(value, max(bytes_max, REPEATS_MAX) if is_custom else bytes_max)
         plain = kind.to_plain(value, prefer_json=is_custom)
         if completed:
@@ -433,7 +435,7 @@ def encode_value(
     if type(data) is not bytes:
         raise SerializationError(f"serializer.dumps() must return bytes, not {_type_name(data)}")
     if serializer is not CBOR and len(data) <= _MARKED_BYTES_MAX:
-        return _OWN + data
+        return _CUSTOM + data
     if len(data) > bytes_max and serializer is CBOR and is_upgrading():
         data = CBOR.dumps(value, keeps_details=False)
     if len(data) > bytes_max:
@@ -499,7 +501,7 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
                 return _loads(data) if len(data) < _LARGE_BYTES else _load_large(data)
         elif type(serializer) is TypedSerializer:
             return serializer.loads(data)
-        elif data[:_MARK_BYTES] == _OWN:
+        elif data[:_MARK_BYTES] == _CUSTOM:
             return serializer.loads(data[_MARK_BYTES:])
         elif data.endswith((_DEFAULT, _DEFAULT_WITH_TUPLES)):
             raise ValueError(

@@ -6,8 +6,9 @@ printing it. The first statement that does not hold ends the demo with status 1.
 one temporary folder, which is removed at the end.
 
 ``story.step`` begins a numbered step, ``story.say`` prints a line, and ``story.check`` prints a
-statement or raises if it does not hold. ``member.call(name, ...)`` runs the method of that name of
-``DemoWorker`` in the member's process, and returns its result as a dict.
+statement or raises if it does not hold. ``story.end`` prints a bold line at either end of the demo.
+``member.call(name, ...)`` runs the method of that name of ``DemoWorker`` in the member's process,
+and returns its result as a dict.
 """
 
 from __future__ import annotations
@@ -92,9 +93,9 @@ def _tell(story: Story, ring: DemoRing) -> None:
     asyncio.run(_client(story, ring))
     _conflict(story, ring)
     written = _kill(story, ring)
-    _one_short(story, ring, written)
+    _one_member_down(story, ring, written)
     _restart(story, ring, written)
-    _apart(story, ring)
+    _split_ring(story, ring)
     _wipe(story, ring, written)
     _latency(story, ring)
     _sloppy(story, ring)
@@ -248,7 +249,7 @@ def _soon(story: Story, fetch: Callable[[], Any], wanted: Any, statement: str) -
     return time.perf_counter() - began
 
 
-def _one_short(story: Story, ring: DemoRing, written: Writer) -> None:
+def _one_member_down(story: Story, ring: DemoRing, written: Writer) -> None:
     story.step("With one of three members gone")
     found = ring.b.call("read_many", keys=written.keys, level="QUORUM")["values"]
     story.check(
@@ -310,7 +311,7 @@ def _hints(member: MemberProcess, target: MemberProcess) -> int:
     return count
 
 
-def _apart(story: Story, ring: DemoRing) -> None:
+def _split_ring(story: Story, ring: DemoRing) -> None:
     story.step("c on one side, a and b on the other, and both sides write")
     where: dict[str, Any] = {"bucket": "carts", "key": "bob"}
     made = ring.a.call("put", value=["bread"], level="ALL", **where)

@@ -43,7 +43,7 @@ _COLLECTION: Final = re.compile(rf'(?:\[|\{{\s*"(?:[^"\\]|\\.)*+"\s*:)\s*\{{\s*"
 _EMPTY_COLLECTION: Final = re.compile(r"\[ *\]|\{ *\}")
 _QUOTED_CELL: Final = re.compile(r'"((?:[^"]++|"")*+)"')
 
-_INT: Final = r"-?(?:0|[1-9][0-9]{0,125})"
+_INT: Final = r"-?(?:0|[1-9][0-9]{0,125})"  # DynamoDB's numbers are below 10**126
 _FRACTION: Final = rf"{_INT}(?:\.[0-9]+)?(?:[eE][-+]?[0-9]{{1,3}})?"
 _SPELLINGS: Final = {
     CqlType("int"): re.compile(_INT),

@@ -41,7 +41,7 @@ class ExtendedState(NodeState):
 
     Attributes:
         acceptor, proposer: the Paxos ballots that this member has promised, and the ballots under
-        which it proposes.
+            which it proposes.
         leases: the read leases that it holds and has granted, and the copies that it has lent.
     """
 
@@ -134,7 +134,7 @@ class ExtendedState(NodeState):
         """The copies of these partitions are damaged. ``is_new``: that was not known before."""
         if is_new:
             # Repair may restore an older record than this Paxos acceptor has accepted, so it
-            # refuses all ballots up to the present time.
+            # refuses all ballots up to a counter that is above all those used so far.
             self.acceptor.on_data_loss(self.dots.unused_counter())
         self.leases.on_damage(partitions, is_new=is_new)
         super().on_damage(partitions, is_new)

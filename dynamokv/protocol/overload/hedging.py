@@ -16,7 +16,7 @@ Rules:
       guide for such a read, because that peer's own slow answers may have raised it.
     - A token bucket limits hedges to a tenth of the reads. Without a token, the read waits for the
       owners that it asked, and tries again after twice the delay.
-    - An owner with an answer that is overdue by this measure is asked last, which avoids the hedge.
+    - An owner that still owes a late answer is asked last by new reads, which avoids their hedges.
 """
 
 from __future__ import annotations

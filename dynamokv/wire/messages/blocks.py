@@ -7,7 +7,9 @@ members pass it on as bytes::
     data = checksum u64 | CBOR [start, following, keys, records]
 
 In a request, ``id`` is the number that the answer repeats, and ``version`` says how new the
-sender's topology is.
+sender's topology is. A ``Position`` and a ``Cursor`` are both places in the order of the row keys,
+but only a ``Cursor`` may be empty. ``@message`` takes the number that identifies a message on the
+wire, and flags that say how nodes treat it (``Trait``).
 
 Rules:
     - The checksum is made where the rows are read, and checked where their table is built. It

@@ -5,6 +5,9 @@ answer the submitter, and not the coordinator, which saves one hop.
 
 Each message here stands for one of ``atomic.py``: its receiver converts it (``request_of``,
 ``accept_of``), and serves the result.
+
+``@message`` takes the number that identifies a message on the wire, and flags that say how nodes
+treat it (``Trait``). A ``Parallel`` list is as long as the last list before it that is not one.
 """
 
 from __future__ import annotations

@@ -123,7 +123,7 @@ class FailureDetector:
     def members(self, ids: Iterable[NodeId], now: float) -> None:
         """Set the members. They come from the topology, never from gossip."""
         added = self.member_table.set_members(ids, now)
-        self._turns.become(self.member_table.peers, added)
+        self._turns.become(self.member_table.peers, added)  # new members join the present round
         self._own_probes.keep(self.member_table.peers)
         self._relays.keep(self.member_table.peers)
 
@@ -169,6 +169,7 @@ class FailureDetector:
         elif type(message) is ProbeFor:
             self._on_probe_for(peer, message, now)
         elif (probe := self._own_probes.get(message.id)) is not None and probe.nack(peer):
+            # ``nack`` has noted the report, and is true if this helper still owed one.
             assert type(message) is ProbeNack
             if message.linked:  # the helper got no answer, but its connection to the target works
                 member_table.peers[probe.target].vouched_at = now
@@ -332,6 +333,7 @@ class FailureDetector:
             return
         self.member_table.on_probe_overdue(target, id, now)
         if probe.uses_helpers:
+            # Repeat the direct probe too. It keeps its id, so an answer to either one counts.
             self._send_plain_probe(target, id)
             self._ask_others(id, now)
         else:

@@ -192,7 +192,7 @@ class AntiEntropyScheduler(Mechanism):
         # When the slow rounds go on, and whether they have to be rebuilt for other owners.
         self._rounds_at = 0.0
         self._new_rounds = False
-        self._written_at = 0  # the hybrid logical clock when the rounds last went on
+        self._clock_at_rounds = 0  # the hybrid logical clock when the rounds last went on
         # The earliest times of the next step, and of the next attempt to start sessions.
         self._step_at = self._start_at = 0.0
         self._roots = RootComparison(state, self._on_equal_root, self.wake)
@@ -345,7 +345,8 @@ class AntiEntropyScheduler(Mechanism):
             self._schedule(peer, partition)
         self._later_at = min(self._later.values(), default=math.inf)
         effects = self.responder.step(now) if self.responder.due <= now else []
-        # The sessions share a budget of rows to read in this step.
+        # The sessions share a budget of rows to read in this step. ``session.reads`` says that a
+        # session's next step reads rows, and to begin a scan costs ``TREE_BEGIN_ROWS``.
         left = limits.TREE_STEP_ROWS
         for session in list(self.sessions.values()):
             if session.due > now or (session.reads and left <= 0):
@@ -387,7 +388,7 @@ class AntiEntropyScheduler(Mechanism):
                 # Forget which owners have sent their copies of this damaged partition.
                 state.trees.unreadable[partition].given.clear()
             is_due = partition in due or len(changed) == len(state.ring.owners)
-            for peer in _sources(state.ring, partition, is_due=is_due):
+            for peer in _owners_to_compare(state.ring, partition, is_due=is_due):
                 self._schedule(peer, partition)
         self.schedule_doubted()
         # The changed partitions come first. A move waits for these comparisons, and in its last
@@ -424,13 +425,13 @@ class AntiEntropyScheduler(Mechanism):
         self.schedule_doubted()
         # Each write advances the hybrid clock, so an unchanged clock means that nothing was
         # written.
-        before = self._written_at
-        self._written_at = state.hybrid.last
+        before = self._clock_at_rounds
+        self._clock_at_rounds = state.hybrid.last
         # Without writes, the roots are almost certainly equal. The round then takes as long, but
         # goes in a few large steps of one message each. After writes, the trees have to hash their
         # queued changes first. So a step is then kept small: it has just enough partitions for
         # ``RootComparison`` to send their roots in one message.
-        least = ROOTS_MAX if before == self._written_at else limits.EXCHANGES_PER_PEER + 1
+        least = ROOTS_MAX if before == self._clock_at_rounds else limits.EXCHANGES_PER_PEER + 1
         for peer, partition in self.rounds.next(state.peers.up, now, least):
             if self._abroad.is_routine(peer, partition):
                 self._schedule(peer, partition)
@@ -659,7 +660,7 @@ class AntiEntropyScheduler(Mechanism):
         self._startable = True
 
 
-def _sources(ring: RingMap, partition: int, *, is_due: bool) -> list[NodeId]:
+def _owners_to_compare(ring: RingMap, partition: int, *, is_due: bool) -> list[NodeId]:
     """The owners with which this node compares a partition after the partition's owners or its move
     have changed."""
     move = ring.topology.moves[partition] if ring.topology is not None else None

@@ -149,6 +149,7 @@ class LocalReads:
         nearly full, the list is empty, so that the rows are read by a get, which eviction sees."""
         are_atomic = keys and is_atomic_row(keys[0])
         read = self._copies.settled_outcomes if are_atomic else self._copies.settled_records
+        # ``fitting`` takes as many records as fit into one answer.
         found = [] if self._state.store.note_reads else fitting(read(keys))
         if origin.peer == LOCAL:
             self.own_reads += len(found)
