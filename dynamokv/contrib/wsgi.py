@@ -56,6 +56,7 @@ class Monitor:
         mount = environ.get("SCRIPT_NAME", "")
         query = environ.get("QUERY_STRING", "")
         if not self._details:
+            # ``verdict`` removes the reason from a probe's answer, and ``withheld`` is a 404.
             response = (
                 web.verdict(self._answer(path, query)) if path in web.PROBES else web.withheld()
             )

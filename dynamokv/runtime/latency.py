@@ -149,7 +149,8 @@ class Latencies:
 
 
 def percentile(samples: Iterable[float], fraction: float) -> float:
-    """The percentile by the nearest-rank method; 0.0 if there are no samples."""
+    """The sample that follows the lowest ``fraction`` of the samples, without interpolation: for
+    0.5, the 51st of 100. Returns 0.0 if there are no samples."""
     ordered = sorted(samples)
     if not ordered:
         return 0.0

@@ -88,6 +88,7 @@ class SimulatedScheduler(Scheduler):
 
     def submit(self, request: m.Message, task: Task) -> None:
         """Send a request, whose reply resumes the task."""
+        # A worker or a client may answer a read from its own cache, without sending it.
         if reply := self._process.read_table(request):
             self._process.later(0, lambda: task.set_result(reply))
         else:
@@ -144,6 +145,8 @@ class SimulatedSession(Access):
     """The session of one machine, whose process may be restarted.
 
     Attributes:
+        run: the simulation. ``run.step`` runs its next event, ``run.lock`` admits one thread at a
+            time, and ``run.note`` adds a line to its log.
         process: its current process, or the last one.
         config: the settings of a member.
         turnstile: a queue for tasks that wait for a handle to open, so that they continue in order.

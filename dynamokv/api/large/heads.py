@@ -33,7 +33,7 @@ the whole value in memory."""
 
 KIND: Final = HEAD_KINDS[0]
 """The first byte of an atomic key's content if that is a head. The content of an ordinary value
-begins with ``VALUE`` instead."""
+begins with another byte, such as ``VALUE`` of ``wire/messages/atomic.py``."""
 
 KINDS: Final = HEAD_KINDS
 """The first bytes of all heads, also of those that may be evicted."""

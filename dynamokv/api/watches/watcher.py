@@ -56,7 +56,8 @@ RECHECK_SECONDS: Final = 0.1
 """The pause before the watcher checks again, in these cases:
 
 - A read of an atomic key has failed.
-- The key should have expired, but the member's clock has not reached that time yet.
+- The key should have expired, but the member's clock has not reached that time yet. This pause
+  starts at a tenth of the value, and grows (``_until``).
 - The reported state is older than the one that the caller has seen.
 - The ring's confirmation of the state is overdue.
 """

@@ -385,6 +385,7 @@ class KeyValue(Layout):
         if len(quoted) > self._COLLECTION_BYTES_MAX:
             quoted = b"#" + _hex_hash(collection)
         suffix = b":" + name if len(name) <= self._KEY_BYTES_MAX else b"#" + _hex_hash(name)
+        # In the ring the key is ``COLLECTION/:KEY``, or ``COLLECTION/#HASH`` if ``KEY`` is long.
         return quoted + b"/" + suffix, data.decode()
 
     def to_redis(self, key: bytes, value: Any) -> tuple[bytes, bytes]:

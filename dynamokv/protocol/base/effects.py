@@ -651,7 +651,7 @@ type Effect = (
 def answer(origin: Origin, message: Message) -> Send | Reply:
     """The reply to a request, by the route it came. ``message`` already carries the origin's id."""
     peer, id = origin
-    # Bypassing the constructor saves a call in a local hit of the store.
+    # Bypassing the constructor saves a call, which counts in a read that is answered locally.
     return tuple.__new__(Reply, (id, message)) if peer == LOCAL else Send(peer, message)
 
 

@@ -36,6 +36,8 @@ def charge(
         if type(effect) is not Send:
             continue
         message: Any = effect.message
+        # Credit is held under the operation's id, so the answer to a message with another id
+        # would not give it back.
         if type(message) not in _QUESTIONS or message.id != id:
             continue
         if message is not last_measured:

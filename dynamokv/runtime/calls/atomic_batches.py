@@ -116,8 +116,10 @@ class _BatchCall:
 
     def request_for(self, group: Group, budget_ms: int) -> m.AtomicRequest | m.AtomicBatch:
         if len(group) == 1:
-            return atomic.decode_call(self.names[group[0]], self.calls[group[0]], 0, 0, budget_ms)
+            (at,) = group
+            return atomic.decode_call(self.names[at], self.calls[at], budget_ms=budget_ms)
         names = [*map(self.names.__getitem__, group)]
+        # The first two fields, the id and the ring version, are set when the request is sent.
         return m.AtomicBatch(0, 0, budget_ms, names, [*map(self.calls.__getitem__, group)])
 
     def mark_as_retries(self, group: Group) -> None:
@@ -210,7 +212,7 @@ class AtomicBatches:
             if len(route) < group_size_min:
                 lane.send_alone(route)
             else:
-                lane.groups += cut(route, sizes)
+                lane.groups += cut(route, sizes)  # into groups that each fit into a message
         for lane in batch.lanes:
             self._send(batch, lane, request.budget_ms)
         for at in compress(positions, map(not_, is_free)):
@@ -245,7 +247,7 @@ class AtomicBatches:
         """The positions, in groups that one member can serve together."""
         ring = self._state.ring
         # If this member owns a key, it serves the first attempt of a read itself, even if it is not
-        # the key's coordinator.
+        # the key's coordinator. A group is marked as retries as a whole, so one call is checked.
         is_own_read = not batch.writes and not any(
             atomic.is_retry(batch.calls[at]) for at in positions[:1]
         )
@@ -268,6 +270,7 @@ class AtomicBatches:
         elif not batch.writes and batch.answer_bytes >= limits.BATCH_BYTES_MAX:
             self._give_up(batch, lane, b"")
         else:
+            # Budgets are rounded down, so that requests get equal ones and can be joined.
             self._send(batch, lane, coarse_ms(left))
 
     def _send(self, batch: _BatchCall, lane: _BatchLane, budget_ms: int) -> None:
@@ -305,7 +308,8 @@ class AtomicBatches:
         if batch.ticket not in self._batches:  # It was cancelled.
             self._settle(batch, lane, group, ())
         elif type(reply) is m.AtomicDone:
-            self._settle(batch, lane, group, [atomic.encode_outcome(*reply[1:])])
+            outcome = atomic.encode_outcome(*reply[1:])  # all fields but the id
+            self._settle(batch, lane, group, [outcome])
         elif lane is None:
             self._settle(batch, lane, group, [reply])
         elif type(reply) is m.AtomicBatchDone:
@@ -373,7 +377,7 @@ class AtomicBatches:
             if type(outcome) is not m.Failed:
                 batch.answer_bytes += len(outcome)
             elif batch.writes and atomic.is_retry(batch.calls[at]):
-                outcome = after_lost_attempt(outcome)
+                outcome = after_lost_attempt(outcome)  # an earlier attempt may have been applied
             batch.outcomes[at] = outcome
         if batch.writes and lane is not None:
             self._order.unclaim([*map(batch.names.__getitem__, group)])

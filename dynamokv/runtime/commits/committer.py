@@ -135,7 +135,9 @@ class Committer(CommitQueue):
         """The work of a job is done: run its callback."""
         if not was_inline:
             try:
-                gil.read(self._shared.readable, 1)  # by this byte the commit thread wakes the loop
+                # By this byte the commit thread wakes the loop. ``gil.read`` is ``os.read``, except
+                # that it keeps the GIL, which could take milliseconds to get back.
+                gil.read(self._shared.readable, 1)
             except BlockingIOError:
                 return  # the work goes on, or ``poll`` has ended the job before the loop could
         on_result = self._on_result

@@ -134,7 +134,7 @@ class UseState(IntEnum):
     ==========================  ========  =====================================================
     """
 
-    ATTACHED = 0
+    ATTACHED = 0  # no user yet: every process begins here, not only one that attaches
     USING = 1
     STOPPING = 2
     CLOSING = 3
@@ -247,7 +247,7 @@ class SharedDirectory:
 
     def has_socket(self) -> bool:
         """Whether this process sees the file of the socket."""
-        return owner_of(self.socket) is not None
+        return owner_of(self.socket) is not None  # a file that cannot be seen has no owner
 
     def _check_access(self) -> None:
         """Refuse the member of another user at once: its socket would just never answer."""
@@ -405,7 +405,7 @@ class SharedDirectory:
         """Record whether this process has been told to stop. If so, it stops counting as a user, so
         that no hand-over waits for its last requests. But if its server is known to go on, the
         process still counts as a user, on behalf of the worker that will replace it."""
-        is_due = is_due and self.program.is_stopping() is not False
+        is_due = is_due and self.program.is_stopping() is not False  # None: it is not known
         if is_due and self.state is UseState.USING:
             self._suspend_use()
         elif not is_due and self.state is UseState.STOPPING:
@@ -442,6 +442,7 @@ class SharedDirectory:
         """Whether a process that may run the member has it open, and is not closing.
         ``by_others``: only those of other applications count."""
         with suppress(OSError):
+            # The pattern also matches a plain ``USERS.lock``, which names no application.
             paths = set(self._folder.glob(USERS_LOCK.format("*")))
             if by_others:
                 paths.discard(self._users_path)

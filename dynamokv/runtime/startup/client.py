@@ -39,6 +39,7 @@ async def open_client(
     keys = await open_keys(config)
     settings = core_settings(config, seeds=config.nodes)
     with resources.explained():  # A lack of descriptors or memory raises ``ResourceExhausted``.
+        # The client's cache of often-read records, which members lend to it.
         table = private_table(limits.CLIENT_TABLE_BYTES) if config.read_loans else None
         core = client_core(settings, clock=SystemClock(), rng=SystemRng(), table=table)
         # Check for the free file descriptors of a start. The event loop has its own already.

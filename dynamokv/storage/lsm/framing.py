@@ -52,6 +52,7 @@ _BODY = Struct(">IBQ")  # of a record, after its checksum: the payload's length,
 
 HEADER_BYTES: Final = _HEADER.size + _U64.size
 RECORD_BYTES: Final = _U64.size + _BODY.size
+"""Size of a record besides its payload."""
 
 _TYPE_OFFSET = _U64.size + 4  # in a record: after the checksum and the length
 _TYPES: Final = frozenset({1, 2})  # the values of ``RecordType``

@@ -143,6 +143,7 @@ class Meetings:
         self._answers: dict[bytes, wire.Introduction | None] = {}
         self._heard: dict[str, _Heard] = {}  # by the address of the process
         self._old_address = ""  # where the record has this member, if it runs elsewhere now
+        # Waits for answers count from here. They begin anew when another old address is found.
         self._began = self._state.clock.monotonic()
         self._outranked_at = inf  # since when a stronger rival is known
 
@@ -173,7 +174,7 @@ class Meetings:
         answers = self._answers.items()
         ahead = [self.asked[link] for link, it in answers if it and meet(me, it) is LEARN]
         ahead += map(self._state.ring.address_of, self._check.ahead())  # by their greetings
-        if not (ahead := self._remembered.usable(ahead)):
+        if not (ahead := self._remembered.usable(ahead)):  # without unconfirmed addresses
             return ""
         return (
             f"the member at {min(ahead)} has a newer record of the ring, but does not send it "
@@ -423,6 +424,7 @@ class Meetings:
         # place, and this member's record could oust that copy.
         warns = stronger and not self._check.why_superseded()
         told: list[bytes] = [*sorted(state.member_ids_up() - {state.node_id})] if warns else []
+        # An introduction that a fellow has relayed is not relayed again.
         if stronger and stronger.intent != wire.Intent.RELAY:
             relay = stronger._replace(intent=wire.Intent.RELAY.value)
             effects += [e.AskAnyRing(peer, relay) for peer in told]
@@ -444,11 +446,13 @@ class Meetings:
                 told.append(link)
             else:
                 effects.append(Send(link, _HELLO))
+        # A full introduction is costly. If nobody is told, ``me`` only takes its place, unsent.
         question = self._profile.full()._replace(intent=wire.Intent.QUESTION.value) if told else me
         return effects + [e.AskAnyRing(peer, question) for peer in told]
 
 
 def _link(address: str) -> bytes:
+    """The name of the link to an address. It begins with "seed" even if the address is no seed."""
     return b"seed " + address.encode()
 
 

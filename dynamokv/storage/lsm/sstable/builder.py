@@ -98,7 +98,7 @@ class TableBuilder:
         self._keys: list[bytes] = []
         self._values: list[bytes | None] = []
         self._ends: list[int] = []
-        self._cut = 0  # that total at the end of the last block
+        self._last_block_end = 0  # that total at the end of the last block
         self._first_key = b""
         # For each block that is written: its last key, its offset, and the hashes of its keys.
         self._last_keys: list[bytes] = []
@@ -126,7 +126,7 @@ class TableBuilder:
     @property
     def size_bytes(self) -> int:
         """Size of the file so far. Buffered rows and heads count uncompressed."""
-        buffered = self._ends[-1] - self._cut if self._ends else 0
+        buffered = self._ends[-1] - self._last_block_end if self._ends else 0
         return self._offset + buffered + len(self._heads.entries)
 
     def add(self, rows: Sequence[Row]) -> None:
@@ -137,7 +137,7 @@ class TableBuilder:
         values = list(map(_value_of, rows))
         self._check_order(keys)
         sizes = [len(k) + ROW_BYTES if v is None else len(k) + len(v) + ROW_BYTES for k, v in rows]
-        start = self._ends[-1] if self._ends else self._cut
+        start = self._ends[-1] if self._ends else self._last_block_end
         large = []  # the positions in the buffer of the rows that get a block of their own
         least = min(self._format.block_bytes, heads.LARGE_BYTES)
         if max(sizes) >= least:
@@ -205,7 +205,7 @@ class TableBuilder:
         done = 0
         for stop in (*large, len(ends)):
             # A block ends with the first row that makes it full.
-            while (end := bisect_left(ends, self._cut + size, done, stop) + 1) <= stop:
+            while (end := bisect_left(ends, self._last_block_end + size, done, stop) + 1) <= stop:
                 self._add_block(done, end)
                 done = end
             if stop < len(ends):
@@ -237,7 +237,7 @@ class TableBuilder:
         # A piece has a header, so one that was not compressed is longer than its raw block.
         self._uncompressed = self._uncompressed + 1 if stored_bytes > len(raw) else 0
         self._heads.add(offset, stored_bytes, values[0] if len(values) == 1 else None)
-        self._cut = self._ends[end - 1]
+        self._last_block_end = self._ends[end - 1]
 
     def _append_metadata(self, properties: bytes) -> Footer:
         """Append index, filter and properties, and return where they are."""
@@ -291,6 +291,7 @@ class TableBuilder:
         digest = xxh3_128()
         file = self._files.open_read(self._path)
         try:
+            # Read beyond the expected end, so that a file that is too long differs too.
             for offset in range(0, self._offset + 1, WRITE_BYTES):
                 digest.update(file.read_at(offset, WRITE_BYTES))
         finally:

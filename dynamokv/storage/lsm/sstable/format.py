@@ -47,9 +47,9 @@ from dynamokv.storage.lsm.tree import TableMeta
 # A plain integer: comparing with an enum member takes three times as long.
 _RAW: Final = int(Codec.RAW)
 
-_HEAD = Struct(">QIBB")
+_PIECE_HEADER = Struct(">QIBB")  # checksum, length, kind, codec
 _CHECKSUM = Struct(">Q")
-_COVERED = Struct(">IBB")  # the fields of ``_HEAD`` that the checksum covers
+_COVERED = Struct(">IBB")  # the fields of ``_PIECE_HEADER`` that the checksum covers
 _FOOTER = Struct(f">QQQ{SALT_BYTES}s")
 _U32 = Struct(">I")
 _two_offsets = Struct(">QQ").unpack_from
@@ -57,7 +57,7 @@ _two_key_offsets = Struct(">II").unpack_from
 
 _CHECKSUM_BYTES: Final = _CHECKSUM.size
 
-PIECE_BYTES: Final = _HEAD.size
+PIECE_BYTES: Final = _PIECE_HEADER.size
 """Size of a piece besides its payload."""
 
 PEEK_BYTES: Final = PIECE_BYTES + 18
@@ -107,7 +107,7 @@ def decode_piece(data: bytes, seed: int, offset: int, kind: int) -> bytes:
     """
     if len(data) < PIECE_BYTES:
         raise CorruptionError(f"truncated SSTable section: only {len(data)} bytes")
-    checksum, _, found_kind, codec = _HEAD.unpack_from(data)
+    checksum, _, found_kind, codec = _PIECE_HEADER.unpack_from(data)
     # Copying a few KiB costs less than creating memoryviews.
     if checksum != xxh3_64_intdigest(data[_CHECKSUM_BYTES:], seed ^ offset):
         raise CorruptionError("checksum mismatch in SSTable section")
@@ -126,7 +126,7 @@ def payload_bytes(head: bytes) -> int:
     """The size of a payload before compression, from the first ``PEEK_BYTES`` bytes of its piece.
     Not verified; 0 if they make no sense."""
     with suppress(StructError, ZstdError):
-        _, length, _, codec = _HEAD.unpack_from(head)
+        _, length, _, codec = _PIECE_HEADER.unpack_from(head)
         return (
             max(frame_content_size(head[PIECE_BYTES:]), 0) if codec == Codec.ZSTD else int(length)
         )
