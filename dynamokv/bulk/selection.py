@@ -171,7 +171,8 @@ def bucket_name(bucket: Key) -> bytes:
     Raises ``UsageError``."""
     if bucket in ("", b""):
         return b""
-    return split_name(Scope().within(bucket, None, None, None, None).prefix)[0]
+    scope = Scope().within(bucket, resolver=None, ttl=None, consistency=None, timeout=None)
+    return split_name(scope.prefix)[0]
 
 
 def _listed(noun: str, given: Keys) -> list[Any]:

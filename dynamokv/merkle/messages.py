@@ -10,7 +10,8 @@ partition, and at its end the position after the last key.
 ``@message`` gives each type its number on the wire, and its traits. A message with the trait
 ``NEEDS_STORED_TOPOLOGY`` or ``COMPARISON`` waits until the receiver has stored the asker's ring.
 The annotations say how a received field is validated: a ``Parallel`` list has as many items as the
-list before it, and a ``Bulk`` is an integer that counts towards the size of its message.
+list before it, a ``ParallelOrEmpty`` list may also have none, and a ``Bulk`` is an integer that
+counts towards the size of its message.
 """
 
 from __future__ import annotations

@@ -76,10 +76,11 @@ def give_up_if_forgotten(cached: Feed) -> Call[None]:
 
 def _reloaded(cached: Feed) -> Call[Feed]:
     """The same feed as the catalog has it now, with a short timeout."""
-    items = cached.items._replace(budget_ms=CHECK_MS)
-    stored = (yield from catalogs.load(items)).same_feed(cached.stored)
+    # A feed's ``items`` has the settings for calls on the bucket whose changes it delivers.
+    bucket = cached.items._replace(budget_ms=CHECK_MS)
+    stored = (yield from catalogs.load(bucket)).same_feed(cached.stored)
     # A feed that is gone from the catalog has no followers, as after a drop.
-    return Feed(items, stored or cached.stored._replace(state="dropping"))
+    return Feed(bucket, stored or cached.stored._replace(state="dropping"))
 
 
 def _give_up(feed: Feed, reason: str) -> Call[None]:

@@ -113,6 +113,7 @@ class FeedConsumer:
         self.feed_id = stored.id
         self.feed = Feed(self._scope, stored)
         self.roster = Roster(self.feed, wanted, self._lease_ms)
+        # ``roster.token`` is this follower's random id.
         self._readers = [QueueReader(self.feed, it, self.roster.token) for it in self.feed.queues]
 
     def note_record(self, queue: int, name: RecordName) -> None:
@@ -146,11 +147,13 @@ class FeedConsumer:
         have_batches = yield from together([*map(read, readers)])
         readers = [it for it, has_batch in zip(readers, have_batches, strict=True) if has_batch]
         if readers or is_full:
+            # ``_stored_feed`` is called only so that it raises if the feed has a gap.
             checks: list[Call[Any]] = [self._stored_feed(), *(it.confirm() for it in readers)]
             yield from together(checks)
         batch = [change for it in readers for change in it.deliver()]
         if failures and not batch:
             raise failures[0]
+        # By the version that each commit got for the key, and then in the order of its writes.
         return sorted(batch, key=attrgetter("_order"))
 
     def acknowledge(self) -> Call[bool]:

@@ -135,8 +135,9 @@ class ClassReading:
         """
         found = []
         for position, path in enumerate(self._paths):  # the first path is the partition key
-            refused = _UNSORTED if position else ("timedelta",)
-            if any(schema in refused for member in self._fields[path] for schema in member.schemas):
+            unsorted_schemas = _UNSORTED if position else ("timedelta",)
+            members = self._fields[path]
+            if any(schema in unsorted_schemas for member in members for schema in member.schemas):
                 found.append(path)
         return found
 
@@ -183,7 +184,7 @@ def kinds_of(types: Iterable[str]) -> list[str]:
 
 
 def may_lack(recorded: Members, steps: list[str], plain: object) -> bool:
-    """Whether ``plain`` may be stored, judged by its field at the path ``steps``.
+    """Whether the value ``plain`` may be stored, even if it lacks the field at the path ``steps``.
 
     True if the value has the field. If it lacks the field, True only if the recorded class would
     read no key from the value either. So False if that class requires the field, or has a default

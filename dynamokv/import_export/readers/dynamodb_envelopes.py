@@ -119,13 +119,14 @@ class Envelopes:
         self._objects_seen = self._lists_seen = 0
 
     def items(self, text: Text) -> Iterator[FoundItem]:
-        """The items of all tables. Raises one of ``FAULTS``."""
+        """The items of all tables. A malformed file raises ``ValueError``, or another of the
+        errors in ``file_input.FAULTS``."""
         while text.skip_space():
             for _ in _elements(text):
                 if (start := text.skip_space()) != "{":
                     raise ValueError(f"expected a JSON object (aws --output json), found {start!r}")
                 yield from self.in_object(text)
-            text.begin_entry()
+            text.begin_entry()  # restarts ``entry_size``, the count of characters for one entry
 
     def in_object(self, text: Text, table: str = "", depth: int = 0) -> Iterator[FoundItem]:
         """The items in the object that begins at the position of ``text``.

@@ -128,7 +128,7 @@ def read_partitions(
     skipped = 0
     following = b""  # the key at which the next page begins; empty until this page ends
     seconds = STEP_SECONDS * max(1, pages / 2)
-    for partition in (rest := iter(state.trees.with_prefix(partitions, message.prefix))):
+    for partition in (later := iter(state.trees.with_prefix(partitions, message.prefix))):
         if following or rows_left <= 0 or bytes_left < 0 or monotonic() >= ends_at:
             following = following or partition_range(partition)[0]
             break
@@ -157,10 +157,10 @@ def read_partitions(
                 keys.append(key)
                 found.append(shown(as_listed(clears, key, record) if clears else record))
         except WouldBlock:
-            _read_ahead(scan, rest if key == first else (), message.prefix)
+            _read_ahead(scan, later if key == first else (), message.prefix)
             if not (keys or skipped) and (ends_at == inf or key == message.start):
                 raise  # No row or partition is done, so the listing would not advance.
-            # End the page at the cold row. That row comes after ``key`` if ``key`` is done.
+            # End at the cold row: after ``key`` if it was listed, or skipped as the page's start.
             following = key + b"\0" if key in (*keys[-1:], message.start) else key
         except StorageError:
             state.health.on_failed_read([partition])
@@ -175,6 +175,7 @@ def _enough_of(state: NodeState, key: bytes, head: bytes) -> bytes:
     whether an atomic key is deleted or cleared."""
     # A deleted atomic key has a short value that has expired.
     is_short = records.size_of(head) - records.head_bytes(head) <= EMPTIED_BYTES_MAX
+    # ``is_marked``: the key belongs to a cache that was cleared, perhaps before the key's write.
     if is_atomic_row(key) and (
         is_marked(state.ring.clears, key) or (is_short and is_passing(head))
     ):

@@ -127,6 +127,7 @@ class MerkleTrees:
     def with_prefix(self, partitions: Iterable[int], prefix: bytes) -> Iterable[int]:
         """These partitions, without those that are known to have no name with this prefix. That is
         known only if the prefix names a bucket."""
+        # A tree counts its rows by *group*: a bucket's plain keys, ordered items, or counters.
         if not (groups := groups_with(prefix)):
             return partitions
         tree_of = self.by_partition.get
@@ -160,7 +161,7 @@ class MerkleTrees:
             if partition not in wanted:
                 self.forget(partition)
                 self.unreadable.pop(partition, None)
-                del self.unknown[partition]
+                del self.unknown[partition]  # ``forget`` has queued it for a build
         for partition in sorted(wanted):
             if partition not in self.by_partition:
                 self.unknown.setdefault(partition)
@@ -309,6 +310,7 @@ class MerkleTrees:
         if before is None:
             self.fresh.append(partition)
         elif before.written is not None:
-            # A stream is under way, so the new tree takes over the keys that were noted for it.
+            # A stream is under way. Its receiver will ask for the keys that were written since it
+            # began, so the new tree takes over that set.
             tree.written = before.written_so_far()
         return before

@@ -30,6 +30,8 @@ PUT_OPTIONS: Final[attrgetter[Any]] = attrgetter(
 """The fields of a request that apply to all its writes."""
 
 _NOT_TOGETHER: Final = (FailedCode.REGROUP, FailedCode.RATE_LIMITED, FailedCode.NO_COPY)
+"""Failures that fewer keys might avoid. ``REGROUP``: the keys have other owners now. ``NO_COPY``:
+one of the keys cannot be served."""
 
 
 def may_succeed_alone(failure: Failed) -> bool:
@@ -54,7 +56,7 @@ class SharedPut:
         contexts = list[bytes]()
         positions: dict[bytes, int] = {}
         self._waiting: list[tuple[int, Call]] = []  # each with the position of its write
-        self._senders: dict[int, int] = {}  # by position, the ticket of its last call
+        self._senders: dict[int, int] = {}  # for each write, the ticket of the last call in it
         for call in calls:
             ticket, put = call
             [name] = put.names

@@ -102,7 +102,7 @@ def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Me
         document = known[request.topic](request) | {"epoch": state.ring.epoch}
     except (StorageError, ValueError) as error:
         return m.Failed.because(id, m.FailedCode.READ_FAILED, str(error)[: TEXT_BYTES_MAX // 2])
-    document["level"] = state.ring.topology.level
+    document["level"] = state.ring.topology.level  # the ring's protocol version
     if request.known_epoch < state.ring.epoch:
         document["members"] = {
             member.node_id: member.address for member in state.ring.topology.members
@@ -120,7 +120,7 @@ def _describe_key(core: MemberNode, request: Inspect) -> dict[str, Any]:
     partition = row_keys.partition_of(key)
     record = state.reader.visible(key) or b""
     versions = _versions(state, key, record) if record else []
-    # ``why_not`` gives the reason, if any, for which this copy may not serve such a purpose.
+    # ``why_not`` gives the reason, if any, for which this copy may not count in a quorum.
     unfit = state.health.why_not(eligibility.COUNT, (partition,))
     read = local_read_of(core, request.subject)
     copy_state = versions[0]["state"] if versions else "missing"
@@ -277,9 +277,11 @@ def _live_keys(state: NodeState, request: Inspect) -> dict[str, Any]:
     also None while the partition moves, because a majority of its present owners is then not a
     quorum."""
     ring = state.ring
+    # The subject is the name of some key in the bucket. Without the key, it is the bucket's prefix.
     bucket = request.subject.removesuffix(row_keys.split_name(request.subject)[1])
     if any(mark.prefix.startswith(bucket) for mark in ring.clears):
         raise ValueError("the bucket is being cleared")
+    # The member has to be as fit as for a read at the consistency level ``ONE``.
     if unfit := state.health.why_not(eligibility.READ_ALONE):
         raise ValueError(unfit)
     items = bucket + ITEMS

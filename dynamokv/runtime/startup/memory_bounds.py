@@ -81,7 +81,8 @@ def store_bound(config: NodeConfig) -> int | None:
 
 def container_bound(config: NodeConfig, what: str) -> Bound | None:
     """How errors describe a bound that comes from the container's limit. None if the bound comes
-    from a setting, because the engine describes such a bound itself."""
+    from a setting, because the engine describes such a bound itself. ``what`` is the word for what
+    is bounded: "memory" or "data directory"."""
     bound = store_bound(config)
     if bound == (config.memory_bytes_max or config.data_bytes_max):
         return None
@@ -102,7 +103,7 @@ def memory_budget(config: NodeConfig) -> MemoryBudget:
 
     in_flight_bytes = fitted(config.in_flight_bytes_max, REQUEST_BYTES_MIN)
     # A member may send a peer only so many unanswered bytes, its *credit*. If a setting allows more
-    # bytes in flight, the credit has to grow too.
+    # bytes in flight, the credit has to grow too, but never beyond its unscaled size.
     credit_bytes = max(int(limits.CREDIT_BYTES * scale), in_flight_bytes // 2, REQUEST_BYTES_MIN)
     return MemoryBudget(
         memtable_bytes=fitted(config.memtable_bytes),

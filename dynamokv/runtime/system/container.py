@@ -60,10 +60,13 @@ def is_in_memory(directory: Path) -> bool:
 
 
 def _limits(group: str, kind: str, file: str, label: str = "") -> Iterator[int]:
-    """The numbers in this file of a group, and of the groups above it."""
+    """The numbers in this file of a group, and of the groups above it. With ``label``, only the
+    number on the line that begins with it."""
     path = PurePosixPath(group)
     for mount in _mounts():
         if mount.kind == kind and (kind == "cgroup2" or "memory" in mount.options):
+            # A mount may show only a part of the tree: with the root "/docker", the group
+            # "/docker/a" is its folder "a". For a group outside that part, read the mount's top.
             is_below = path.is_relative_to(mount.root) and ".." not in path.parts
             below = path.relative_to(mount.root) if is_below else PurePosixPath()
             for folder in (below, *below.parents):

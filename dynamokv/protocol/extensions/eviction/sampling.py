@@ -216,7 +216,7 @@ class Sample:
         """Line up the victims, and return whether there are any.
 
         Args:
-            room: the store's target size, divided by its present size.
+            room: the fraction of the store to keep: its target size, divided by its present size.
             with_small: small values may go too.
         """
         # The bytes that the sample's marked values may take once the store has its target size.
@@ -261,8 +261,9 @@ class Sample:
                     continue
             else:
                 return
-            # ``_found`` lacks a victim that was in both lists, and is taken already. A row that is
-            # not in memory is checked by the removal, once it has been fetched.
+            # ``_found`` lacks a victim that was in both lists, and is taken already.
+            # ``has_head``: the first bytes of the row, which ``is_unchanged`` reads, are in memory.
+            # Any other row is checked by the removal, once it has been fetched.
             if self._found.pop(victim.key, None) and (
                 not self._store.has_head(victim.key) or is_unchanged(self._store, victim)
             ):

@@ -64,7 +64,7 @@ class UseTimes:
 
     def __init__(self, clock: Clock, table: CopyTable | None, slots: int) -> None:
         self._clock = clock
-        self._table = table
+        self._read_table = table
         self._sets = slots // WAYS
         self._slots = bytearray(self._sets * _SET_BYTES)
         # Have the read table begin to count its hits. Its counters have no tags, so keys with the
@@ -84,7 +84,7 @@ class UseTimes:
         """The reads of a key. This first adds the key's hits in the read table to its history."""
         wall_ms = self._clock.wall_ms()
         tag, at, known = self._find(name, wall_ms)
-        if self._table is not None and (stamp := self._table.last_use(name)):
+        if self._read_table is not None and (stamp := self._read_table.last_use(name)):
             reads, first_ms, last_ms = known
             # In the read table's stamp, the bits of ``COUNT_MASK`` count the hits since the last
             # call of ``last_use``.
