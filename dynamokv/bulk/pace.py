@@ -91,9 +91,9 @@ class Pacer:
         while True:
             began = clock.monotonic()
             try:
-                # ``within_rate`` resends what a rate limit refuses. Before that, it yields the
-                # items of the lambda's list, and a call that yields a number sleeps that long.
-                result = self._store.run(within_rate(call(), lambda seconds, _: [seconds]))
+                # ``within_rate`` resends what a rate limit refuses. ``wait`` gives what the call
+                # yields before that: here one number, which makes it sleep for so many seconds.
+                result = self._store.run(within_rate(call(), wait=lambda seconds, _: [seconds]))
             except (QuorumError, Overloaded) as error:
                 now = clock.monotonic()
                 pause = backoff.take()

@@ -84,6 +84,7 @@ def serve(store: Any) -> None:
     may run the member, it keeps trying until the handle is open."""
     # ``only_checks``: gunicorn loads the application to check its configuration, and then exits.
     if (opening := lazy_opening(store)) is not None and not gunicorn.only_checks():
+        # With ``server="command"``, the user has said that this is a shell or a script.
         if _may_run_member(store) and store.config.server != "command":
             opening.keep_open()
         else:
@@ -101,4 +102,5 @@ def _serve_if_possible(store: Any) -> None:
 
 
 def _may_run_member(store: Any) -> bool:
+    """Whether ``shared`` is True. With ``"attach"``, a process only uses the member."""
     return getattr(getattr(store, "config", None), "shared", None) is True

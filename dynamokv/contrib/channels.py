@@ -226,6 +226,7 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     async def _change(self, verb: bytes, group: str, channel: str) -> None:
         local = self._local.get()
         if not is_named(channel) and (local_channel := local.channels.get(channel)):
+            # Note the time, so that an older change that is found in the ring cannot undo this one.
             local_channel.changed[group] = time.time_ns()
             await self._in_turn(local, channel, partial(local.change, verb, group, channel))
         else:

@@ -198,6 +198,7 @@ def _write(
         for count, row in enumerate(rows, 1):
             first.offer(*row)  # calls ``on_first``, once
             writes.add(*row)
+            # If an index needs a function of the application, all further writes would fail too.
             if reason := writes.indexes.lacks_function:
                 writes.flush()
                 raise UsageError(f"the import has stopped, because {reason}")
@@ -337,7 +338,7 @@ class _ImportSource:
         self._accept_missing = accept_missing
         self._table = table
         self._items = dynamodb_reader.ItemReader(table)
-        self._is_console = False  # the CSV comes from DynamoDB's web console
+        self._is_surely_console = False  # the CSV is known to come from DynamoDB's web console
         self._is_export = False  # dynamokv has exported the file, so each key's kind is known
         self._unread = file  # what the next pass reads: for a pipe, a wrapper that replays it
         self._stack = ExitStack()
@@ -451,7 +452,7 @@ class _ImportSource:
                 keys and _CONSOLE_HEADER.match(text.peek_line())
             ):
                 self.format = "csv"
-                self._is_console = is_dynamodb
+                self._is_surely_console = is_dynamodb  # other programs quote their headers too
                 if not is_dynamodb:
                     _log.info("the file is not JSON, and is read with --format csv")
 
@@ -482,7 +483,9 @@ class _ImportSource:
         if self.format == "cassandra":
             return cassandra_reader.read_copy(content, schema, *self._dialect)
         if self.format == "csv":
-            return csv_reader.read_rows(content, schema, self._dialect.delimiter, self._is_console)
+            return csv_reader.read_rows(
+                content, schema, self._dialect.delimiter, self._is_surely_console
+            )
         if self.format == "json" and schema.keys:
             return json_reader.read_objects(content)
         return _READERS[self.format](content)

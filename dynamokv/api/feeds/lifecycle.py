@@ -64,7 +64,7 @@ _log = get_logger("dynamokv.feeds")
 
 def check_bucket(scope: Scope) -> None:
     """Raise ``UsageError`` for a bucket object that cannot have or follow a feed."""
-    if scope.intercept is not None:
+    if scope.intercept is not None:  # the bucket object belongs to a transaction
         raise errors.UsageError("a transaction cannot use a feed: do that without tx")
     if scope.kind is ITEM:
         raise errors.UsageError(
@@ -159,7 +159,14 @@ class _FeedChange:
     def create(self, existing: bool, queues: int | None, max_backlog: int | None) -> Call[FeedInfo]:
         """Return once the feed is ready, or is found lost."""
         bound = max_backlog or USUAL_BACKLOG_BYTES
-        wanted = StoredFeed(self._name, 0, "building", queues or USUAL_QUEUES, existing, bound)
+        wanted = StoredFeed(
+            self._name,
+            id=0,  # the catalog assigns it
+            state="building",
+            queues=queues or USUAL_QUEUES,
+            existing=existing,  # whether the feed begins with the items that exist already
+            max_backlog=bound,
+        )
         catalog, stored = yield from self._add(wanted)
         if stored.is_kept:  # it is building or ready, so writers have to add their changes
             if queues not in (None, stored.queues) or (existing and not stored.existing):
@@ -190,6 +197,7 @@ class _FeedChange:
     def _add(self, wanted: StoredFeed) -> Call[tuple[BucketCatalog, StoredFeed]]:
         """Add the wanted feed to the catalog, unless a feed of this name exists. Returns the
         catalog, and the new or existing feed. A feed that is being dropped is removed first."""
+        # If the catalog does not fit the fence, ``load_repaired`` first marks its feeds as lost.
         catalog = yield from self._persist(partial(load_repaired, self._scope))
         while (stored := catalog.feed(self._name)) is None or stored.state == "dropping":
             if stored is not None:

@@ -86,7 +86,7 @@ class SloppyGet(GetOp):
         owners = state.ring.locate(self.request.names[0])[1]
         peers = state.peers
         working = peers.up - peers.full
-        groups = state.needs(self.request.level, owners)
+        groups = state.needs(self.request.level, owners)  # each with the answers that it needs
         is_short = any(len(working.intersection(it)) < needed for it, needed in groups)
         return is_short and not peers.full.isdisjoint(owners)
 
@@ -115,7 +115,7 @@ class SloppyGet(GetOp):
         self.quorum = quorum = first_reachable(state, level, owners, self.passed_over, extra)
         if quorum.result is LOST:  # Too few can be asked.
             return self._end(FailedCode.UNAVAILABLE, too_few(state, quorum))
-        self.reads = ReadSet(keys, quorum, is_split=False)
+        self.reads = ReadSet(keys, quorum, is_split=False)  # All keys have the same owners.
         self.spare = []  # All are asked at once.
         self.waiting = [it for it in quorum.owners if it != state.node_id]
         self.turn = self.silent_from = silent_at(state, self.deadline, self.waiting)
@@ -176,6 +176,7 @@ class SloppyGet(GetOp):
         # No owner has answered, and the fallback members lack a key.
         silent = {it for it in self.key_owners if self.passed_over.get(it) is SILENT}
         if silent.isdisjoint(state.peers.up):
+            # If the level counts only this region's owners, ``within_region`` adds that.
             why = within_region(state.ring, self.request.level, UNKNOWN_KEY)
             return self._end(FailedCode.NO_COPY, why)
         # An owner may be merely slow, and a get at a strict level would wait for it too.
@@ -197,6 +198,7 @@ class SloppyGet(GetOp):
         if self.origin.peer != LOCAL:
             merged = records.fitting(merged)  # the first ones that fit into one message
         state.counters["sloppy_reads"] += len(merged)
+        # A seal is a keyed checksum of a record's context, without which a put refuses it.
         seals = seals_of(state, self.reads.keys, merged) if self.request.sealed else []
         # While a key moves, its future owners may still lack it, so they count as fallback members.
         from_owners = [it for it in quorum.yes if it in self.key_owners]

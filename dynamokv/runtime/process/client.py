@@ -147,7 +147,7 @@ class ClientRuntime(DirectRuntime):
         pool = self.transport.pools.get(attempt.owners[0])
         if pool is None or message_bytes(attempt.request) > REQUEST_BYTES_MAX:
             return None
-        # By the time of sending, the member measures how long requests wait in its queues.
+        # The stamp has the send time, from which the member learns how long requests queue up.
         # ``run_id`` is the number by which it tells this client from others.
         stamp = Stamp(self.state.load.queue_delay.run_id, int(attempt.began * 1000))
         writers = writers_for(self.state.features.levels.get(attempt.owners[0], 0))

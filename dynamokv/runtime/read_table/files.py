@@ -45,7 +45,7 @@ STAMP: Final = "RUN.stamp"
 
 
 class MemberCopyTable:
-    """The table of one run of a member.
+    """The read table of one run of a member, and the files through which workers map it.
 
     Attributes:
         table: None if the member holds no leases.
@@ -61,22 +61,24 @@ class MemberCopyTable:
     async def open(self, config: NodeConfig, size_bytes: int, *, follows_kill: bool) -> None:
         """End the table of the earlier run, and make a new one. The caller has locked the data
         directory. ``follows_kill``: the earlier run is known not to have closed its table."""
-        run = os.urandom(STAMP_BYTES)
+        stamp = os.urandom(STAMP_BYTES)
         path = None if config.data_dir is None else Path(config.data_dir) / STAMP
         if path is not None:
             # Workers may still read an earlier table if its run was killed, or has left a stamp.
             # ``owner_of`` is None if that file cannot be seen.
             may_be_read = follows_kill or owner_of(path) is not None
-            if may_be_read and not _write(path, run, creates=False):
+            if may_be_read and not _write_stamp(path, stamp, creates=False):
                 # Wait out the longest lease. Leases are stretched if owners are many or far apart.
                 lease_seconds = max(config.read_lease, limits.READ_LEASE_SECONDS)
                 await asyncio.sleep(lease_seconds * limits.READ_LEASE_STRETCH_MAX)
-        is_stamped = path is not None and bool(config.shared) and _write(path, run, creates=True)
+        is_stamped = (
+            path is not None and bool(config.shared) and _write_stamp(path, stamp, creates=True)
+        )
         if not config.read_lease:
             return
         if path is not None and is_stamped:
             try:
-                self.table = ReadTable(self._share(path, size_bytes), run)
+                self.table = ReadTable(self._share(path, size_bytes), stamp)
                 return
             except OSError as error:
                 self._close_files()
@@ -87,9 +89,9 @@ class MemberCopyTable:
         except OSError as error:
             log.warning("no read leases, because read_table_bytes cannot be mapped: %s", error)
 
-    def _share(self, stamp: Path, size_bytes: int) -> mmap.mmap:
+    def _share(self, stamp_path: Path, size_bytes: int) -> mmap.mmap:
         self.descriptors.append(table := libc.memfd_create("dynamokv-table"))
-        self.descriptors.append(os.open(stamp, os.O_RDONLY | os.O_CLOEXEC))
+        self.descriptors.append(os.open(stamp_path, os.O_RDONLY | os.O_CLOEXEC))
         os.ftruncate(table, size_bytes)
         return mmap.mmap(table, size_bytes)
 
@@ -115,12 +117,12 @@ def _forget_parent() -> None:
         table._close_files()
 
 
-def _write(path: Path, run: bytes, *, creates: bool) -> bool:
+def _write_stamp(path: Path, stamp: bytes, *, creates: bool) -> bool:
     """Write the stamp of a run. Returns whether that has worked."""
     try:
         descriptor = open_private(path, os.O_RDWR) if creates else os.open(path, os.O_RDWR)
         try:
-            return os.pwrite(descriptor, run, 0) == len(run)
+            return os.pwrite(descriptor, stamp, 0) == len(stamp)
         finally:
             os.close(descriptor)
     except OSError:

@@ -127,6 +127,9 @@ class Process:
         reports: log lines for operators.
         core, state, endpoint, executor, calls: exist after ``live``.
         member_state: the same object as ``state``. Only a member has this attribute.
+        line: a member's queue of the messages that wait for its disk, for memory or for room. It
+            is unrelated to ``Lines``, the connections of direct calls.
+        snapshots: serves a member's part of a backup.
         watched: a wrapper of the core, which reports each step to the simulation.
     """
 

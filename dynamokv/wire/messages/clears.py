@@ -30,12 +30,14 @@ def _is_cache_prefix(prefix: bytes) -> bool:
     return is_atomic_name(prefix + b"-") and not is_lease_name(prefix)
 
 
+# ``is_data=False``: these bytes do not count in the size of their message.
 _Prefix = Annotated[bytes, Bounds(test=_is_cache_prefix, is_data=False)]
 _Length = Annotated[int, Bounds(most=limits.KEY_BYTES_MAX)]
 _Lengths = Annotated[list[_Length], Bounds(most=limits.CLEAR_LENGTHS_MAX)]
 
 
-# This request waits for a change of the topology, so it is exempt from flow control.
+# This request waits for a change of the topology, so it is exempt from flow control: it lacks
+# the trait ``TAKES_CREDIT``.
 @message(
     112, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.FOR_ANY_MEMBER | Trait.HEDGED
 )

@@ -15,6 +15,7 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Trait, message
 from dynamokv.wire.fields import Duration
 
+# ``is_data=False``: these bytes do not count in the size of their message.
 _Bucket = Annotated[bytes, Bounds(most=limits.BUCKET_NAME_BYTES_MAX, is_data=False)]
 
 

@@ -145,22 +145,21 @@ class OwnershipHandoff(BackgroundTask):
         effects = list[Effect]()
         self._page = page = _Shipment()
         parts: dict[NodeId, dict[bytes, bytes]] = {}
-        # What is left of the page, in rows and in bytes.
-        left = limits.COLLECT_STEP_ROWS
-        room = limits.HINT_PAGE_BYTES
+        rows_left = limits.COLLECT_STEP_ROWS
+        bytes_left = limits.HINT_PAGE_BYTES
         for partition in partitions:
-            if left <= 0 or room <= 0:
+            if rows_left <= 0 or bytes_left <= 0:
                 break
             # The rows that the owners may lack, beginning after the last page that has a receipt.
             # ``scan`` returns ``None`` while they are fetched from the disk, or after
             # ``on_damage``.
             rows = partial(self._custody.unproved_rows, partition)
-            if not (read := self.scan(partition, rows, left, room)):
+            if not (read := self.scan(partition, rows, rows_left, bytes_left)):
                 # Beginning a scan costs as much as reading this many rows.
-                left -= limits.TREE_BEGIN_ROWS
+                rows_left -= limits.TREE_BEGIN_ROWS
                 continue
-            left -= read.cost + 1  # ``cost`` is the time of the read, as a number of rows
-            room -= sum(len(record) for _, record in read.rows)
+            rows_left -= read.cost + 1  # ``cost`` is the time of the read, as a number of rows
+            bytes_left -= sum(len(record) for _, record in read.rows)
             # Records that cannot be decoded are not sent. A page without any other is done at once.
             if not (sound := {key: it for key, it in read.rows if _is_sound(it)}):
                 self._advance(partition, read.following)
@@ -203,6 +202,7 @@ class OwnershipHandoff(BackgroundTask):
         to its next page if it has a receipt from any of its receivers."""
         page = self._page
         effects = list[Effect]()
+        # From an owner, a refusal as outdated is a receipt too: the records were deleted.
         if is_receipt(answer, of_owner=True):
             page.receipts.add(call.peer)
         elif type(answer) is m.Refused:

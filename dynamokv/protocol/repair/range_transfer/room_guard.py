@@ -99,8 +99,8 @@ class RoomGuard(Mechanism):
         # The partitions that this member owns, or takes back after it has stepped aside.
         self._owned = frozenset[int]()
         # The partitions whose rows fill its store: it owns them, has copied them, or has yet to
-        # delete them. This has nothing to do with copies that are held back.
-        self._held = frozenset[int]()
+        # delete them.
+        self._taking_room = frozenset[int]()
         self._stopped = frozenset[int]()
         self._has_held_back = False  # since the last upkeep
         self._has_seen_topology = False
@@ -138,7 +138,7 @@ class RoomGuard(Mechanism):
         owned = [p for p, owners in enumerate(record.owners) if me in owners]
         returning = self._owned_before(record) if me in stepped_aside(record) else ()
         self._owned = frozenset([*owned, *returning])
-        self._held |= self._owned
+        self._taking_room |= self._owned
         self._has_seen_topology = True
 
     def _owned_before(self, record: RingRecord) -> list[int]:
@@ -161,8 +161,8 @@ class RoomGuard(Mechanism):
         if store is None or store.limit_bytes == inf or not state.ring.is_member(state.node_id):
             return []
         copied = [p for p, copy in incoming.moving.items() if copy.done or copy.joint]
-        leftovers = self._held.intersection(incoming.leftovers.partitions)
-        self._held = self._owned.union(copied, leftovers)
+        leftovers = self._taking_room.intersection(incoming.leftovers.partitions)
+        self._taking_room = self._owned.union(copied, leftovers)
         self._refused = {p: size for p, size in self._refused.items() if self._is_unfinished(p)}
         if self._has_held_back:
             self._has_held_back = False
@@ -178,13 +178,13 @@ class RoomGuard(Mechanism):
         self._large = {
             partition: assumed
             for partition, assumed in self._large.items()
-            if partition not in self._held
-            and self._stored_by(partition) >= assumed.owners_bytes * SHRUNK_SHARE
+            if partition not in self._taking_room
+            and self._fullest_owner_bytes(partition) >= assumed.owners_bytes * SHRUNK_SHARE
         }
         room = MemberRoom(
             used=int(self._used_bytes()),
             limit=int(store.limit_bytes),
-            held=self._held,
+            held=self._taking_room,
             stopped=self._stopped,
             large={partition: assumed.size_bytes for partition, assumed in self._large.items()},
         )
@@ -203,7 +203,7 @@ class RoomGuard(Mechanism):
             if refused or self._state.trees.rows(partition):
                 size, _ = self._large.get(partition, (average, 0))
                 self._large[partition] = _AssumedSize(
-                    max(2 * size, refused), self._stored_by(partition)
+                    max(2 * size, refused), self._fullest_owner_bytes(partition)
                 )
         state = self._state
         # Name the limit that was reached, and what an operator can do about it.
@@ -234,7 +234,7 @@ class RoomGuard(Mechanism):
         assert self._store is not None
         return max(0.0, self._store.lasting_bytes - self._state.reader.image_bytes)
 
-    def _stored_by(self, partition: int) -> int:
+    def _fullest_owner_bytes(self, partition: int) -> int:
         """The most bytes that one of the partition's owners stores."""
         known = self._reports.known
         owners = self._state.ring.owners[partition]
