@@ -258,7 +258,8 @@ def _own_client(
     client = client_of(member)
     if waits or not own or own in client.nodes:
         return client
-    # Also ask this host's member: it may be the only member left, and it is not among the seeds.
+    # Without ``waits``, as in ``recover``, this host's member may be up, but still starting. Ask it
+    # too: it may be the only member left, and it is not among the seeds.
     return replace(client, nodes=(*client.nodes, own))
 
 

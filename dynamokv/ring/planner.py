@@ -144,31 +144,30 @@ def plan_in_steps(
         chosen,
         replicas,
         held=[[*holders] for holders in held],
+        # If visitors own partitions, each of the other members owns all of them.
         owning_all=residents if len(residents) < len(chosen) else (),
     )
     yield
     table.repair()
     yield
-    leaders = [heirs.get(present[0]) if present else None for present in owners]
-    table.balance(leaders)
+    first_owners = [heirs.get(present[0]) if present else None for present in owners]
+    table.balance(first_owners)
     if not any(owners):
         gather_at_once(table)
     elif all(owners) and any(len(present) != replicas for present in owners):
         gather_resized(table, held)
     yield
     changes = _changes(table, chosen, owners)
-    if regroup and not changes and not moving and gather(table, leaders):
+    if regroup and not changes and not moving and gather(table, first_owners):
         changes = _changes(table, chosen, owners)
         following = changes if len(changes) <= moves_max else {}
     else:
         movable = {p: target for p, target in changes.items() if p not in moving}
         following = dict(_steps(movable, owners, known, n)[:moves_max])
     yield
-    return _with_coordinators(
-        following,
-        owners,
-        {m.node_id: share // replicas for m, share in zip(chosen, table.shares, strict=True)},
-    )
+    # With three replicas, a member should be the first owner of a third of its share.
+    fair = {m.node_id: share // replicas for m, share in zip(chosen, table.shares, strict=True)}
+    return _with_coordinators(following, owners, fair)
 
 
 plan: Final = at_once(plan_in_steps)

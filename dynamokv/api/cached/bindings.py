@@ -148,6 +148,7 @@ def _members(kind: type) -> Iterator[tuple[str, object]]:
     for base in kind.__mro__:
         if not _is_global(base):
             fields = _fields(base)
+            # ``declared``: the attributes that the class's author has written.
             members = _options(base) | declared(base)
             if issubclass(base, Enum):
                 members |= {name: _held_by(it) for name, it in base.__members__.items()}
@@ -198,6 +199,8 @@ def _may_use_variables(kind: type) -> bool:
     if not isinstance(factory, FunctionType):
         return True
     bodies = [it for it in _nested(factory.__code__) if it.co_qualname == kind.__qualname__]
+    # ``co_freevars`` are the factory's variables that a body uses. The class's own name is one if a
+    # method refers to the class, but that is no value which the factory has chosen.
     return not bodies or any({*it.co_freevars} - {kind.__name__} for it in bodies)
 
 
@@ -255,7 +258,7 @@ class _Reader:
                 return []
             return [qualified(value), *(member for _, member in _members(value))]
         if isinstance(value, FunctionType):
-            if hasattr(value, "invalidate_all"):  # a cached one
+            if hasattr(value, "invalidate_all"):  # a function under this library's cache decorator
                 return [value.__wrapped__]  # type: ignore[attr-defined]
             self.names |= names_in(value.__code__)
             held = [*defaults_of(value).values(), *(value.__closure__ or ())]

@@ -115,6 +115,7 @@ class BaseFollower[V = Any](BaseReceiver):
         backoff = Backoff(PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
         warn_at = self._now() + WARNING_SECONDS
 
+        # If a rate limit refuses a request, ``within_rate`` pauses by this, and repeats it.
         def wait_for_rate(seconds: float, reason: str) -> Call[None]:
             if self._now() + seconds > until:
                 raise errors.RateLimited(seconds)
@@ -124,6 +125,7 @@ class BaseFollower[V = Any](BaseReceiver):
             try:
                 return (yield from within_rate(self._batch_by(until), wait_for_rate))
             except (errors.QuorumError, errors.Overloaded) as error:
+                # ``ClosedDuringWrite`` is a ``QuorumError`` too, but no retry helps a closed store.
                 if isinstance(error, errors.HandleError) or self._now() >= until:
                     raise
                 if self._now() >= warn_at:

@@ -51,6 +51,7 @@ class Wakeups:
     def is_reliable(self) -> bool:
         """Whether the ring has lately confirmed the subscription."""
         subscription = self._subscription
+        # ``silence``: the seconds for which a confirmation has been overdue.
         return subscription is not None and not subscription.silence
 
     def take(self) -> set[News]:
@@ -89,7 +90,7 @@ class Wakeups:
     def _listen(self) -> None:
         if not (self._is_listening or self._is_closed or self.scheduler.closed):
             self._is_listening = True
-            self.scheduler.on_close[self._close] = None
+            self.scheduler.on_close[self._close] = None  # a dict, used as an ordered set
             # The subscription is a series of long polls. They are made as long as possible, because
             # at their usual length an idle follower would cost 1 % of a core.
             channels = Channels.of(self.scheduler, self._now)

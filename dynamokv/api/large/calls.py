@@ -17,7 +17,7 @@ is to give them a later expiry. A write has these steps::
 An entry that expires soon needs no lease, pending label or extension. A *pending* label is written
 before the head, and is marked by a negative number of parts. In the answer to a read, ``applied``
 says that the key has a value. The calls are generators that yield requests, and receive their
-replies.
+replies. The third argument of ``ask`` is a timeout, and None stands for the bucket's.
 
 Rules:
     - Parts never change. So a reader either gets the whole value of one write, or finds a part
@@ -123,7 +123,8 @@ class LargeEntries:
         self.seen = _seen.setdefault(session, set())
         self._session = session
         self._scope = scope
-        self._parts = scope.atomic(PARTS_BUCKET, None, None)._replace(serializer=CBOR, ttl_ms=0)
+        parts_bucket = scope.atomic(PARTS_BUCKET, ttl=None, timeout=None)
+        self._parts = parts_bucket._replace(serializer=CBOR, ttl_ms=0)
 
     def whole(self, key: Key, found: m.AtomicDone) -> Call[m.AtomicDone]:
         """Return ``found``, the answer to a read, with the whole value in place of a head. If a
@@ -168,7 +169,7 @@ class LargeEntries:
         named_parts = list(zip(part_names(token, head.parts), parts, strict=True))
         lifetime = _lifetime(head, ttl)
         first_ttl = min(lifetime or UNCOMMITTED_SECONDS, UNCOMMITTED_SECONDS)
-        until_ms = self._scope.clock.wall_ms() + lifetime * 1000 if lifetime else 0
+        parts_end_ms = self._scope.clock.wall_ms() + lifetime * 1000 if lifetime else 0
         self._note_as_large(key)
         sent: list[str] = []  # the keys that a rollback has to delete
         is_head_sent = has_label = False
@@ -200,9 +201,12 @@ class LargeEntries:
                     sent, first_ttl, partial(self._holds, key, token) if is_head_sent else None
                 )
         yield from self.sweep(key)
+        # The head's time to live began only at the commit. So after a slow write, the parts would
+        # expire before the head.
         found = yield from ask(self._scope, key, None, Action.READ)
-        if head_in(found.content) == head and self._needs_renewal(head, found.expires_ms, until_ms):
-            yield from self.renew(key, head, found.expires_ms)  # The write was slow.
+        is_current = head_in(found.content) == head
+        if is_current and self._needs_renewal(head, found.expires_ms, parts_end_ms):
+            yield from self.renew(key, head, found.expires_ms)
         return outcome
 
     def extend(self, head: Head, expires_ms: int) -> Call[bool]:

@@ -30,6 +30,7 @@ def guarded[T](call: Call[T], check: Callable[[AtomicRequest], None]) -> Call[T]
             try:
                 for request in _writes_in(step):
                     # The first request of a write with an id has the idempotency token of that id.
+                    # Such a write runs as a transaction, whose later requests are exempt too.
                     # ``again`` marks a retry.
                     has_id = has_id or _is_named(request.token)
                     if not (has_id or request.again):

@@ -48,7 +48,7 @@ class PendingWrite:
         """The call has ended. ``latest`` is ``PendingWrites.latest``, and ``name`` the key."""
         # A write that was cancelled or has timed out may end before earlier ones. The last of those
         # that is still under way then becomes the key's latest write again.
-        self.earlier = ahead = self.earlier and self.ahead
+        self.earlier = ahead = self.earlier and self.ahead  # usually None, without a call
         self.is_over = True
         if name in latest and latest[name] is self:
             if ahead is None:

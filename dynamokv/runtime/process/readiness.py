@@ -131,7 +131,7 @@ class Startup:
             await asyncio.wait([self._ready], timeout=pause)
             if self._ready.done():
                 return self._ready.result()
-            await self._check_keys()
+            await self._check_authentication()
             now = self.loop.time()
             before, reached = reached, progress()
             if reached != before:
@@ -147,8 +147,8 @@ class Startup:
         text = f"this process was not ready within {timeout} s: {self.core.why_not_ready()}"
         raise JoinTimeout(text)
 
-    async def _check_keys(self) -> None:
-        """Raise if the seeds refuse the keys of this process, which no wait would mend."""
+    async def _check_authentication(self) -> None:
+        """Raise if the seeds refuse this process's encryption keys, which no wait would mend."""
         # Check only while this process does not know its ring yet. Later, a seed that refuses it
         # may simply belong to another ring.
         if self.state.ring.topology is None:

@@ -130,6 +130,8 @@ class DirectServer:
             if request is None:
                 return
             if type(request) is m.Features:
+                # The worker names its feature level. If it runs the previous release, replies to it
+                # are encoded in that release's format.
                 stream.writers = writers_for(request.level)
                 self._send(stream, m.Features(FEATURE_LEVEL))
                 return

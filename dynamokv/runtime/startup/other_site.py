@@ -105,6 +105,8 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
     def is_foreign() -> bool:
         """Whether the address is in use, although no process has this directory's member open."""
         is_used = not is_taken() and any(map(own_address.is_in_use, bound))
+        # A process may have the store open without sharing its member. For the built-in engine,
+        # the store's lock file shows that.
         return is_used and not (config.engine in (None, LSM) and _is_open(directory))
 
     # Asked twice, because the directory's own member may start meanwhile.

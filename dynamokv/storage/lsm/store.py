@@ -401,7 +401,7 @@ class TableStore:
         needed = sum(table.index_bytes + table.file.filter_bytes for table in tables.values())
         all_fit = needed <= half
         pinned = 0
-        for meta in tree.tables():
+        for meta in tree.tables():  # in the order in which a read checks them
             table = tables[meta.number]
             filter_fits = all_fit or pinned + table.file.filter_bytes <= half // 2
             if filter_fits:

@@ -37,6 +37,7 @@ class ColdDisk(NamedTuple):
 
         def check(key: bytes) -> bytes:
             if not this_thread.may_wait and self.is_cold(key):
+                # A made-up offset and size of the bytes that the page cache lacks.
                 raise PageMiss(0, len(key)) if self.polls else WouldBlock
             return key
 

@@ -77,6 +77,7 @@ class ExpirySweep(BackgroundTask):
             self._read_up_to.clear()
         if self.due == inf and now >= self._next_at:
             self._before_ms = state.clock.wall_ms() - round(state.settings.tombstone_grace * 1000)
+            # The partitions that have a Merkle tree here. ``trees`` also has their expiry indexes.
             self._partitions = deque(state.trees.by_partition)
             self._began = self.due = now
 
@@ -107,6 +108,7 @@ class ExpirySweep(BackgroundTask):
         remover = self._remover
         victims = remover.victims
         effects = remover.poll(now)
+        # ``changed`` counts the victims that are gone, or were written meanwhile.
         if not remover.victims and remover.changed < len(victims):
             for victim in victims:
                 self._read_up_to.pop(partition_of(victim.key), None)
