@@ -23,7 +23,8 @@ def public_key(secret: str | Path) -> str:
     """Return the public key of a secret, for the ring's ``authorized_keys`` file.
 
     Args:
-        secret: the text that ``new_secret`` returned, or the path of a file with that text.
+        secret: the text that ``new_secret`` returned, or the path of a file with that text. If the
+            file has several secrets, the first is used.
 
     Raises:
         ConfigError: the secret is invalid, or other users can access its file.

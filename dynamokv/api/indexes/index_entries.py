@@ -289,7 +289,8 @@ def check_declaration(declared: Index | None, stored: StoredIndex, scope: Scope)
     """Raise ``UsageError`` if a bucket object lacks the function of a stored index. Also raise if
     it declares a different index under the same name, because the application would then rely on an
     index that does not exist."""
-    if stored.field is None and stored.each is None:
+    is_by_function = stored.field is None and stored.each is None
+    if is_by_function:
         if declared is None or declared.unique != stored.unique:
             unique = ", unique=True" if stored.unique else ""
             raise errors.UsageError(
@@ -318,6 +319,7 @@ def whole_bucket(scope: Scope) -> Scope:
 def place_of_entries(scope: Scope, name: str) -> tuple[Scope, str]:
     """The ``scope`` and ``stem`` that ``IndexEntries`` has. They depend only on the bucket and the
     index's name."""
+    # Entries take the settings of the internal bucket of catalogs, with another prefix.
     entries = catalogs_of(scope)._replace(prefix=atomic_name(INDEX_BUCKET, b""))
     return entries, sort_key(shown(split_name(scope.prefix)[0]), name)
 

@@ -160,7 +160,8 @@ class PrivateSession(Access):
                 upkeep.write(space, name, after)
             else:
                 space.writes[name] = after
-                # A name is one byte that encodes the bucket name's length, that name, and the key.
+                # A name is one byte, the bucket's name, and the key. The byte is 128 plus the
+                # length of the bucket's name: for "shop", 132, and the slice is ``[1:5]``.
                 bucket_name = name[1 : name[0] - TO_PREFIX_BYTES]
                 # Note that this write assumed version 0 of the bucket's index definitions, which
                 # means that the bucket has no stored indexes.

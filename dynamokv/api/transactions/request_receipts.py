@@ -68,8 +68,10 @@ class RequestReceipt:
     def __init__(self, scope: Scope, request: AtomicRequest) -> None:
         self._clock = scope.clock
         self._request = request
-        self._item = request.names[0]
-        self._name = atomic_name(RECEIPT_BUCKET, _hash(request.token + self._item).hex().encode())
+        self._key_name = request.names[0]
+        self._receipt_name = atomic_name(
+            RECEIPT_BUCKET, _hash(request.token + self._key_name).hex().encode()
+        )
         call = [request.action, request.expected, request.ttl_ms, _value_of(scope, request)]
         self._digest = _hash(cbor2.dumps(call, canonical=True))
 
@@ -80,15 +82,15 @@ class RequestReceipt:
         # Ask the key whether it remembers the token. A ``RELEASE`` with an empty transaction id
         # serves for that: it changes nothing, and its answer has what the key remembers.
         kept = yield from keys.send(
-            self._item, Action.RELEASE, b"", Release.UNDO.value, token=self._request.token
+            self._key_name, Action.RELEASE, b"", Release.UNDO.value, token=self._request.token
         )
-        receipt = yield from keys.send(self._name, Action.READ, waits=True)
+        receipt = yield from keys.send(self._receipt_name, Action.READ, waits=True)
         if receipt.applied:  # for a read, this means that the key has a value
             stored: Any = CBOR.loads(receipt.content[len(VALUE) :])
             digest, version, number, *_ = stored
             if digest != self._digest:
                 raise errors.UsageError(
-                    f"this request id was used for another call of {describe_key(self._item)} "
+                    f"this request id was used for another call of {describe_key(self._key_name)} "
                     "within the last ten minutes, so nothing was written: give each operation an "
                     "id of its own, and retry it with the same arguments"
                 )
@@ -100,36 +102,38 @@ class RequestReceipt:
 
     def add_token(self, space: Workspace) -> None:
         """Let the key remember the token, if this attempt changes it."""
-        if self._item in space.writes:
-            space.primary = self._item
+        if self._key_name in space.writes:
+            space.primary = self._key_name
             space.commit_token = self._request.token
 
     def add_to(self, space: Workspace, done: AtomicDone) -> None:
         """Let an attempt write the receipt for its answer, provided that there still is none."""
-        space.reads[self._name] = KeyCopy()  # read as missing: the commit fails if it exists
+        # The receipt counts as read and missing, so the commit fails if it exists.
+        space.reads[self._receipt_name] = KeyCopy()
         if not done.applied:
-            space.writes[self._name] = self._stored(version=0, number=REFUSED)
+            space.writes[self._receipt_name] = self._stored(version=0, number=REFUSED)
             # Naming a primary forces a commit in two phases. If the ring is out of space, the
             # caller then gets a definite refusal, and not an unknown outcome.
-            space.primary = self._name
+            space.primary = self._receipt_name
             return
         number = integer_in(done.content) if self._request.action == Action.INCREMENT else 0
 
         def note_version(version: int) -> None:
-            space.writes[self._name] = self._stored(version, number)
+            space.writes[self._receipt_name] = self._stored(version, number)
 
         # The version is provisional until the key is held, which happens first.
         note_version(done.version)
         space.on_primary_held = note_version
 
     def _stored(self, version: int, number: int) -> KeyCopy:
-        mark = [] if self._request.content else [True]  # only a delete has no content
-        content = VALUE + CBOR.dumps([self._digest, version, number, *mark])
+        delete_mark = [] if self._request.content else [True]  # only a delete has no content
+        content = VALUE + CBOR.dumps([self._digest, version, number, *delete_mark])
         # The version is provisional. It only has to differ from the 0 of the missing key.
         return KeyCopy(version=1, content=content, ttl_ms=_TTL_MS)
 
     def _answer(self, version: int, number: int) -> AtomicDone:
-        """``number`` is the result of an increment, or ``REFUSED`` if a condition did not hold."""
+        """``number`` is the result of an increment, or ``REFUSED`` if a condition did not hold. No
+        increment can result in ``REFUSED``."""
         if number == REFUSED:
             return AtomicDone(id=0, applied=False, version=0, content=b"", expires_ms=0)
         is_increment = self._request.action == Action.INCREMENT

@@ -67,8 +67,8 @@ class _Fields(NamedTuple):
 
 def outline_of(value: object, items_max: float = ITEMS_MAX) -> Outline | None:
     """The outline of a value. None if a part has an unusual class, or there are more than
-    ``items_max`` parts. A long string or a large integer counts as several parts, as for
-    ``check_repeats``.
+    ``items_max`` parts. A long string or a large integer counts as several parts, as in the size
+    check of the default serializer (``check_repeats`` in ``serializers/value_size.py``).
     """
     columns: list[list[Any]] = []
     is_plain = True

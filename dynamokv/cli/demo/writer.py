@@ -11,7 +11,7 @@ class Writer(threading.Thread):
     """Writes at QUORUM until ``finish``.
 
     Attributes:
-        longest: duration of the slowest acknowledged write in seconds, from its receipt.
+        longest: the seconds that the slowest acknowledged write took, as the member reports them.
         refusals: errors of writes that were not acknowledged.
     """
 

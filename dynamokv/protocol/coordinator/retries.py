@@ -110,6 +110,7 @@ def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Faile
 def _needs_of(state: ProcessState, request: Any) -> list[Group]:
     """The quorums that a request needs: groups of owners, each with how many must answer."""
     level = request.level if type(request) in _WITH_LEVEL else Consistency.QUORUM
+    # ``requested`` has the owners that requests ask: late in a move, the next owners too.
     owner_sets = {state.ring.requested[it] for it in _partitions_of(state, request)}
     return [group for owners in owner_sets for group in state.needs(level, owners)]
 

@@ -76,7 +76,7 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     if request.level in SLOPPY and request.sloppy:  # Both the level and the put allow stand-ins.
         # At the time ``turn``, other members are asked to stand in for silent owners.
         put.turn = silent_at(state, put.deadline, others)
-    clock_before = state.hybrid.last, state.hybrid.needs_ceiling
+    clock_before = state.hybrid.last, state.hybrid.needs_ceiling  # for ``take_back``
     # Make a ``NewVersion`` of each key: its new record, and the causal context for the caller. A
     # refused key gets an error instead, and a batch that has to be split gets nothing at all.
     if request.contexts:  # A request has a context for each key, or none at all.
@@ -160,7 +160,8 @@ class FastPut(FastWrite):
         """The general operation that takes over. It is not started, but put into the state in which
         it waits for acknowledgements: ``writes`` has the records that were sent, ``quorum`` the
         answers so far, and ``awaits_own_write`` says whether the local write is still under way."""
-        kind = SloppyPut if needs_no_owner(self.request) else PutOp
+        allows_stand_ins = needs_no_owner(self.request)
+        kind = SloppyPut if allows_stand_ins else PutOp
         put = kind(self.id, self.origin, self.request, self.began)
         put.writes = WriteSet(self.keys, self.versions, self.request.contexts)
         put.epoch = self.epoch

@@ -112,8 +112,8 @@ def is_outdated(state: NodeState, message: Any) -> bool:
     )
 
 
-def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
-    """The answer of a node that has no place in a ring.
+def _answer_outside_ring(state: NodeState, peer: bytes, message: Any) -> m.Message:
+    """The answer of this node while it has no place in a ring.
 
     A former member tells clients to fetch the new topology, because they may know no other process
     that could tell them of the new owners.
@@ -175,7 +175,7 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
     if len(parked) >= limits.PARKED_MAX:
         state.counters["parked_dropped"] += 1
         return []
-    # A request without a budget waits for a fixed time.
+    # A request without a budget waits as long as a starting process waits for silent seeds.
     budget = getattr(message, "budget_ms", 0) / 1000 or limits.FOUND_GRACE_SECONDS
     # Only a member is named by a node id.
     is_client = len(peer) != NODE_ID_BYTES
@@ -232,7 +232,7 @@ class RequestGate(Mechanism):
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
             # ``refusal`` is set if this member is in no ring any more, or has lost a split brain.
             if state.ring.topology is None or state.health.refusal:
-                return [Send(peer, _of_no_member(state, peer, message))]
+                return [Send(peer, _answer_outside_ring(state, peer, message))]
             # This member's disk hangs, so it queues no more writes.
             if state.health.holds_off_writes and _is_held_off(state, message):
                 catch_up_soon(state, message)

@@ -81,6 +81,10 @@ class StoreReads(NamedTuple):
 class DiskWorkingSet:
     """The working set of a store on a disk. Only the event loop calls it, unless noted.
 
+    Args:
+        start: runs a function on a thread that may wait, and then another on the event loop.
+        soon: runs a function on the event loop, between two steps.
+
     Attributes:
         may_retry: the present step has changed nothing yet, so it can be repeated after a miss.
             The runtime sets it before such a step, and the core clears it at its first change.
@@ -151,7 +155,7 @@ class DiskWorkingSet:
                 return self._heads[key]
         latest, missed = self._latest_miss
         if key == latest and self.may_retry and key not in self.writing:
-            self._latest_miss = None, ()
+            self._latest_miss = None, ()  # ``cached`` has just missed it, so skip the look-up
         elif key not in self._fetching or key in self.writing:
             try:
                 # With this flag off, the store raises ``WouldBlock`` rather than wait for the disk.
@@ -349,6 +353,7 @@ class DiskWorkingSet:
         """Call a function on another thread. Raises ``WouldBlock`` until the function has finished.
         Repeating this call with the same arguments then returns the result."""
         call = read, arguments
+        # Nothing has to be done when the fetch finishes, so ``tuple`` serves as a no-op.
         fetch = self._calls.get(call) or self.fetches.begin(partial(read, *arguments), tuple)
         if fetch is None or not fetch.is_done:
             if fetch is not None:

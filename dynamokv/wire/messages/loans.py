@@ -21,8 +21,9 @@ class LoanRequest(NamedTuple):
 
     Attributes:
         number: rises with each request of a run.
-        wanted, spans_ms: the names of the keys to lend. Each key has a time span in milliseconds. A
-            key that was written within its span is not lent.
+        wanted, spans_ms: the names of the keys to lend, and for each the time within which the
+            borrower has lately read it several times. A key that was written within that time is
+            likely to change again, and is not lent.
         used, hits: a sample of the lent keys that were read lately, and the total number of reads.
         unused: lent keys that the borrower has dropped.
     """

@@ -227,15 +227,15 @@ class Leftovers:
         now = self._clock.monotonic()
         self._held_before.add(partition)
         if partition in self._dropped:
-            self._rate.spend(now, 0, len(page))
+            self._rate.spend(now, size_bytes=0, rows=len(page))
             return [Write(self._reader.stage((key, None) for key in page))]
         if partition in self._horizons.dropped:
-            # The horizon is still on the disk. A range drop is not ordered with writes, so a crash
-            # could leave the horizon without the rows. Wait until the horizon is deleted: any
-            # write, even an empty one, makes the node try that deletion again.
+            # The horizon is gone from memory, but is still on the disk. A range drop is not ordered
+            # with writes, so a crash could leave the horizon without the rows. Wait until the
+            # horizon is deleted: any write, even an empty one, makes the node try that again.
             return [Write(NO_ROWS)]
         self._dropped.add(partition)
-        self._rate.spend(now, 0, DROP_ROWS)
+        self._rate.spend(now, size_bytes=0, rows=DROP_ROWS)
         return [DropRange(*row_keys.partition_range(partition))]
 
     def _page(self, partition: int, count: int) -> RowPage:

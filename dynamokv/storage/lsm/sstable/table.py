@@ -401,7 +401,8 @@ class Table:
     def row_at(self, share: float, large: LargeValues = LargeValues.WHOLE) -> Row:
         """Return a sample row. ``share`` says how far into the table's bytes it lies: 0 is the
         start, and 1 is the end. The row may be in a dropped range."""
-        at = HEADER_BYTES + share * (self.file.footer().index - HEADER_BYTES)
+        blocks_end = self.file.footer().index  # the offset of the index, which follows the blocks
+        at = HEADER_BYTES + share * (blocks_end - HEADER_BYTES)
         index = self._index or self._pinned_index() or self.parts.slice_at(at)
         offsets = index.offsets
         block = bisect_right(offsets, at, 1, len(offsets) - 1) - 1
@@ -444,6 +445,8 @@ class Table:
         self.file.close()
 
     def _slices(self, start: bytes) -> Iterable[BlockIndex]:
+        """The index in consecutive slices, of which the first has the block for ``start``. A pinned
+        index is one slice."""
         index = self._index or self._pinned_index()
         return (index,) if index else self.parts.slices(start)
 

@@ -60,6 +60,7 @@ PAUSE_SECONDS: Final = 2.0
 """How long a slow holder is refused the first time."""
 
 NOTICE_KEYS_MAX: Final = 1024
+"""The most keys whose notices wait for one holder. Further keys get no notice."""
 
 ASSUMED: Final = 0
 """The placeholder run id of an *assumed* lease: a lease that this member may have granted before
@@ -175,7 +176,7 @@ class Grants:
             run=request.run,
             number=request.number,
             term_ms=term_ms,
-            grantor_run=self._state.load.queue_delay.run_id,
+            grantor_run=self._state.load.queue_delay.run_id,  # the id of this process's run
             generation=lease.generation,
         )
         without = frozenset(getattr(request, "without", ()))  # only a partial request has it
