@@ -4,8 +4,8 @@ Each command gets a dict from the library, here called ``found``. With ``--json`
 dict as it is. Otherwise the ``_..._lines`` functions turn the dict into tables.
 
 Rules:
-    - These commands show keys. So they connect as ``get`` does, and are refused in a deployment
-      that has copied the URL of another (see ``any_site`` in ``connection.py``).
+    - These commands show keys. So, like ``get``, they are refused in a deployment that has copied
+      the URL of another, as staging may copy that of production (``connection.py``).
     - A key is printed as the arguments that name it, ready to be pasted after ``explain``. For an
       entry of an index, only the index is named, because the entry's key contains an indexed value.
     - The output names each member that has not answered.
@@ -80,20 +80,20 @@ def _bucket_lines(found: dict[str, Any]) -> list[str]:
     prefixes = list[Sequence[str]]()
     keys = list[Sequence[str]]()
 
-    def amounts(about: str, it: dict[str, Any]) -> tuple[str, str]:
-        return f"{about}{it['keys']:,}", about + size(it["bytes"])
+    def amounts(tilde: str, it: dict[str, Any]) -> tuple[str, str]:
+        return f"{tilde}{it['keys']:,}", tilde + size(it["bytes"])
 
     for bucket in found["buckets"]:
-        about = "~" if bucket["estimate"] else ""
+        tilde = "~" if bucket["estimate"] else ""
         name = quoted(bucket["bucket"]) if bucket["bucket"] else "(none)"
-        rest = f"{about}{bucket['evictable_share']:.0%}", about + size(bucket["dead_bytes"])
-        with_siblings = f"{about}{bucket['keys_with_siblings']:,}"
-        totals.append((name, bucket["kind"], *amounts(about, bucket), *rest, with_siblings))
+        rest = f"{tilde}{bucket['evictable_share']:.0%}", tilde + size(bucket["dead_bytes"])
+        with_siblings = f"{tilde}{bucket['keys_with_siblings']:,}"
+        totals.append((name, bucket["kind"], *amounts(tilde, bucket), *rest, with_siblings))
         # ``parts`` is the internal bucket that holds the pieces of large entries.
         if bucket["kind"] != "parts":
             for it in bucket["largest_prefixes"]:
                 prefix = {"key": it["prefix"], "counter": bucket["kind"] == "counters"}
-                prefixes.append((*amounts(about, it), _named(bucket | prefix)))
+                prefixes.append((*amounts(tilde, it), _named(bucket | prefix)))
             keys += [(size(it["bytes"]), _named(bucket | it)) for it in bucket["largest_keys"]]
     heads = "bucket", "kind", "keys", "size", "evictable", "dead", "siblings"
     lines = _section(heads, totals)[1:]  # without the blank line before a section
@@ -181,6 +181,7 @@ def explain_arguments(parser: argparse.ArgumentParser) -> None:
 
 def explain(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring]) as kv:
+        # If no option names the kind of the key, such as ``--atomic``, find out which kind has it.
         KeyKinds(kv, arguments, key_in(arguments)).choose_for_explain()
         found = bucket_in(kv, arguments).explain(key_in(arguments))
         _print(arguments, _explain_lines(found), found)

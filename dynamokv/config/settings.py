@@ -211,6 +211,7 @@ class CommonConfig:
         }
         chosen = _overridden(values, explicit)
         config = cls(**chosen)
+        # Refuse a cluster, zone or region whose environment variable includes a trailing comment.
         check_names(chosen)
         return config
 
@@ -659,11 +660,13 @@ def _overridden(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, A
 
 
 def _parse_fields(
-    config: CommonConfig, parsers: Mapping[str, Parser], known: Mapping[str, str] | None = None
+    config: CommonConfig,
+    parsers: Mapping[str, Parser],
+    earlier_sources: Mapping[str, str] | None = None,
 ) -> dict[str, str]:
     """Convert and check every field. Returns the source of each field that was set by a file or an
-    environment variable. ``known`` has the sources from an earlier call."""
-    sources = dict(known or {})
+    environment variable."""
+    sources = dict(earlier_sources or {})
     for option, parse in parsers.items():
         value = getattr(config, option)
         if is_default(value):
@@ -723,7 +726,7 @@ _SECRETS: Final = frozenset({"secret", "secret_file"})
 _REQUEST_SECONDS: Final = within(seconds, low=0.001, high=3600.0)
 _ANY_BYTES: Final = within(number_of_bytes, 0, 1 << 40)
 
-_SHARED_PARSERS: Final[dict[str, Parser]] = {
+_COMMON_PARSERS: Final[dict[str, Parser]] = {
     "cluster": name,
     "consistency": consistency,
     "request_timeout": _REQUEST_SECONDS,
@@ -740,9 +743,9 @@ _SHARED_PARSERS: Final[dict[str, Parser]] = {
     "zone": optional(name),
     "region": optional(region),
 }
-_CLIENT_PARSERS: Final[dict[str, Parser]] = {**_SHARED_PARSERS, "nodes": addresses_to_ask}
+_CLIENT_PARSERS: Final[dict[str, Parser]] = {**_COMMON_PARSERS, "nodes": addresses_to_ask}
 _NODE_PARSERS: Final[dict[str, Parser]] = {
-    **_SHARED_PARSERS,
+    **_COMMON_PARSERS,
     "address": address,
     "advertise": optional(reachable),
     "seeds": addresses,

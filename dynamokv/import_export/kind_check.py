@@ -118,6 +118,7 @@ class KindCheck:
                 raise
         for bucket, others in self._doubts.items():
             reason = _refusal(bucket, others)
+            # This cause keeps the message, which names the option to pass, from being shortened.
             raise InvalidEntry(reason) from NeedsOption(reason)
 
     def _note(self, row: ImportedRow) -> None:

@@ -65,7 +65,8 @@ def advance(
     while run.seconds + PREPARE_SECONDS < end - EDGE_SECONDS:
         passed = run.seconds - began
         leases = [lease for session in sessions for lease in _leases(session)]
-        # No clock of a ``Ring`` drifts, so the monotonic ones all show ``run.seconds``.
+        # ``renewed_at`` is a time of the holder's monotonic clock. No clock drifts in these tests
+        # (``testing/ring.py``), so all such clocks show the virtual time, ``run.seconds``.
         renewed = [lease for lease in leases if lease.renewed_at >= began]
         _skip_to(run, min(end - EDGE_SECONDS, began + GROWTH * passed), renewed)
         cluster.run(BETWEEN_SECONDS)

@@ -96,8 +96,9 @@ def within_rate[T](call: Call[T], wait: Callable[[float, str], Iterable[float]])
             except StopIteration as done:
                 result: T = done.value
                 return result
-            reply = yield from answered(step, (yield step))
-            if type(step) is list:
+            first_reply = yield step
+            reply = yield from answered(step, first_reply)
+            if type(step) is list:  # concurrent requests, whose reply is a list as well
                 for at, request in enumerate(step):
                     reply[at] = yield from answered(request, reply[at])
 

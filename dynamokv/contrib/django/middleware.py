@@ -57,7 +57,8 @@ vars(probes).update(sync_capable=True, async_capable=True)
 def _probe(request: Any) -> Any:
     query = request.META.get("QUERY_STRING", "")
     if request.path_info.startswith("/livez"):
-        answer = web.liveness(None)  # always alive: a server retries its member without a restart
+        # Always alive. A web server's process keeps trying to join, so a restart would not help.
+        answer = web.liveness(store=None)
     elif getattr(settings, "DYNAMOKV_PROBE_DETAILS", False) and not _is_forwarded(request):
         answer = _readiness(query)
     else:

@@ -49,6 +49,8 @@ INVALID_KEY: Final = "key empty or over 1,024 bytes"
 _URL: Final = re.compile(r"(rediss?|unix)://", re.IGNORECASE)
 
 _WRONG_TYPE: Final = object()
+"""Stands for the answer of ``STRLEN`` or ``GET`` if the key holds no string. A pipeline is not
+atomic, so ``TYPE`` may find a string under the same key a moment later."""
 
 
 def is_redis_url(text: str) -> bool:
@@ -111,7 +113,8 @@ class Server:
     def strings(
         self, match: Key, progress: Report = lambda _: None, bytes_max: int = limits.VALUE_BYTES_MAX
     ) -> Iterator[tuple[bytes, bytes, float]]:
-        """The keys that match and hold strings, each with its value and its ``ttl``."""
+        """The keys that match and hold strings, each with its value and the seconds until it
+        expires, or ``NO_TTL``. Strings of more than ``bytes_max`` are left out."""
         size = self._size()
         count = 0
         for number, keys in enumerate(self._pages(match), 1):

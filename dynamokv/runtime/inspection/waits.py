@@ -116,6 +116,8 @@ class WaitLog:
         for identity, blame, message in _waits(self._runtime):
             key = identity, blame
             span = before.get(key)
+            # A wait is taken to begin half an interval before the first sample that has seen it,
+            # and to end half an interval after the last one.
             if span is None and key in before:
                 span = _WaitSpan(blame, last - SAMPLE_SECONDS / 2, now, _checksums(message))
                 self._spans.append(span)
@@ -128,10 +130,10 @@ class WaitLog:
         return self._interval
 
     def _note_work(self, now: float, seconds: float) -> None:
-        """Note in ``_worked`` when the member last had work. Work is a call of this host other than
-        a watch's poll, a wait, or more commits than background jobs make. If only the disk was
-        busy, the time of the last write is noted instead of the present time. So removing
-        tombstones a minute after a delete does not count as new work."""
+        """Note in ``_worked`` when the member last had work. Three things count as work: a logged
+        wait; a call of this host, unless it is a watch's poll; and more commits than background
+        jobs make. If only the disk was busy, the time of the last write is noted instead of the
+        present time. So removing tombstones a minute after a delete does not count as new work."""
         runtime = self._runtime
         # The number of calls so far: each call and each poll takes the next ticket.
         calls = runtime.calls.last_ticket - runtime.calls.polls_made

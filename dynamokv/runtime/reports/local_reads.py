@@ -69,6 +69,8 @@ def with_own_reads(document: Mapping[str, Any], process: RunningProcess) -> dict
 def local_read_of(core: MemberNode, name: bytes) -> dict[str, Any]:
     """Whether a quorum read of one key is ``local`` at this member now, and ``why``."""
     state = core.state
+    # ``copies.table`` is the cache for local reads, and ``copies.partitions`` are the partitions
+    # that have all the leases they need.
     copies = state.leases.copies
     key, owners = state.ring.locate(name)
     if [*owners] == [state.node_id]:
@@ -148,6 +150,7 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     unsettled = copies.settled.unsettled if copies.partitions else {}
     return {
         "held_from": sorted(peer.hex() for peer in holder.grantors) if holder else [],
+        # The absent owners, from which this member has no lease.
         "without": sorted(peer.hex() for peer in copies.without),
         "why_not": _why_no_leases(core),
         "settled_share": _settled_share(state),

@@ -234,6 +234,8 @@ class Host:
                 "directory was replaced by a copy, restart that process"
             )
         text = f"a process runs {member}, and this one cannot see its socket {directory.socket}"
+        # The socket is in the member's directory, unless that path would be too long. Then it has
+        # another name, and is in /tmp.
         if directory.socket.name == SOCKET:
             return text
         return (
@@ -316,7 +318,8 @@ class Host:
             await self._stop.hand_over_if_it_ends()
 
     async def close(self) -> None:
-        """Let another process run the member."""
+        """Stop polling, close the member, and release all locks of the directory, so that another
+        process can run the member."""
         if self._task is not None:
             self._task.cancel()
             with suppress(asyncio.CancelledError):
@@ -331,7 +334,7 @@ class Host:
         """Close what is left after the event loop has ended."""
         if self.member is not None:
             if self.workers is not None:
-                self.workers.close(0)
+                self.workers.close(linger_ms=0)
             await self.member.abandon()
             self.member = self.workers = None
         self._directory.leave()
@@ -348,7 +351,9 @@ class Host:
             self._note_leaving()
             if workers is not None:
                 await workers.hand_over()  # moves no data: answers begun calls, refuses new ones
-                workers.close(0)
+                workers.close(linger_ms=0)
+            # If no other process shares the data, ``lock_memory_if_alone`` keeps any from starting
+            # to share it, and returns True.
             if self._directory.in_memory and not self._directory.lock_memory_if_alone():
                 # Another process will run the member with this data. A member that is not durable
                 # would tell the ring at its close that it leaves, so mark it as durable.

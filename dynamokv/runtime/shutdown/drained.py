@@ -8,8 +8,8 @@ period* is the time that the platform gives a host between the stop signal and t
 Rules:
     - The file, called the *mark*, names the application that was drained. If a worker of that
       application takes the member over, it forwards calls, and does not join the ring. If the
-      member has kept its place in the ring for a later return, that worker repeats the hand-over of
-      the data.
+      member has kept its place in the ring for a later return, that worker tells the ring again
+      that the host is about to stop.
     - If a process of any other application takes the member over, the member returns to the ring.
     - The mark expires. So a host that does not stop after all returns to the ring.
 """

@@ -43,7 +43,8 @@ _HEAD: Final = struct.Struct(">BQQQ")
 
 
 # A ``Publish`` is exempt from flow control, because it is answered at once, and must not be
-# diverted from the channel's first owner.
+# diverted: a channel has owners like a key, and its messages go to the first one that is reachable.
+# ``HANDED_OVER``: a member that is closing refuses it, so that the sender tries another member.
 @message(74, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.BY_NAMES)
 class Publish(NamedTuple):
     """Pass a value to the subscribers of the one channel in ``names``. Answered by ``Published``.

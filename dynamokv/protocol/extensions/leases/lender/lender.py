@@ -106,7 +106,8 @@ class Lender:
 
     def start(self) -> None:
         """Honour what this member may have lent before its restart."""
-        # A row that cannot be read (``None``) counts as present.
+        # A row that cannot be read (``None``) counts as present. And a damaged store may have lost
+        # the row.
         self._has_row = self._copies.durable(LENDING_ROW) != b""
         if self._has_row or (self._state.health.store_damaged and self._holder is not None):
             # Writes wait until any loan of the earlier run has ended.
@@ -138,6 +139,8 @@ class Lender:
         if (loan := loans.running.get(request.run)) is None:
             if self._copies.durable(LENDING_ROW) != LENDING:
                 return self._write_row()
+            # The new id is the loan's ``generation``. When it changes, the borrower drops its
+            # copies from earlier grants.
             loan = loans.running[request.run] = Loan(request.run, state.new_id(), now)
         # Ignore a duplicate or overtaken request, and a borrower that has left a recall unanswered
         # for too long. A distant borrower gets more time.
@@ -196,7 +199,7 @@ class Lender:
             if not has_room or partition_of(key) not in copies.partitions:
                 continue
             if key in state.reader.staged:
-                continue  # this write has made its recalls already
+                continue  # a write is on its way to the disk, and has made its recalls already
             record = copies.durable(key)  # empty if there is none, and ``None`` if not in memory
             # Too large, or written while the borrower was reading it, and so likely to change.
             if record and (len(record) > COPY_BYTES_MAX or _written_ms(record) > wall_ms - span_ms):
@@ -210,6 +213,7 @@ class Lender:
         return lent
 
     def on_returned(self, _: bytes, message: LoanReturned) -> list[Effect]:
+        """End a loan, unless the borrower has renewed it after it sent this message."""
         loan = self._loans.running.get(message.run)
         return self._loans.end(loan) if loan is not None and loan.number <= message.number else []
 
