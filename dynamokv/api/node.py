@@ -53,9 +53,11 @@ THREAD_NAME = "dynamokv-node"
 def _session(node: RealMember, seconds: float, hint: str) -> RingConnection:
     """Make the connection of a member, without opening it. ``seconds`` is the timeout of its join,
     and ``hint`` the error message for a call that comes before it is opened."""
-    interval = node.config.switch_interval
-    hands_over = may_hand_over(node.config)
+    interval = node.config.switch_interval  # how long a thread waits for the GIL
+    hands_over = may_hand_over(node.config)  # whether the ring may need it when it stops
     if node.config.shared:
+        # With "attach", this process never runs the member itself. Otherwise, a member without
+        # files is refused while uWSGI loads the application, because the fork would lose its data.
         if node.config.shared != "attach" and not has_files(node.config):
             uwsgi.refuse_member_in_memory()
         return RingConnection(

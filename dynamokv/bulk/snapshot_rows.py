@@ -137,6 +137,8 @@ class SnapshotRows(RingRows):
     def _heads(self, without: Container[int]) -> Iterator[tuple[bytes, bytes]]:
         """The atomic rows that may have a value, in order."""
         for key, heads in self._snapshot.heads(self.scope.prefix, without):
+            # Skip locks, elections, receipts and feeds, which are no data of the application, and
+            # keys for which ``get`` would find no value on any source.
             if is_transient_row(key) or not any(is_shown(self.scope, it) for it in heads):
                 continue
             # ``heads`` is a set, so it has several elements only if the sources differ. In that

@@ -142,6 +142,8 @@ class DynamoKVStore(
         self, *, collection: str, keys: Sequence[str]
     ) -> list[ManagedEntry | None]:
         names = [_name(collection, key) for key in keys]
+        # ``partial`` with ``raise_for_errors`` raises the first failed key's own error, as a call
+        # for one key would, and not a ``BatchError``.
         documents = await self._bucket.batch_get(names, partial=True)
         documents.raise_for_errors()
         return [self._load(documents[name]) for name in names]

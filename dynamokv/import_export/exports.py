@@ -249,6 +249,7 @@ class _Export:
                     self._prefix_number = number
                     self._last_key = key
                     rows.keep_alive()  # renews the snapshot, if there is one
+            # ``rows.done`` is the fraction of this prefix that is listed, from 0 to 1.
             done = (number + rows.done) / len(self._prefixes)
             self._progress(Progress(done, keys=self.written, copied=0))
             rows.keep_alive()
@@ -272,8 +273,9 @@ class _Export:
         if may_need_parts and (head := head_in(records.decode(record).versions[0].value)):
             prefix, key = split_prefix(name)
             bucket_name = prefix[1:]  # without the byte for its length
-            bucket = Internals(Internals(self._store).adapter_bucket(bucket_name))
-            label = bucket.large_entries().label_name(key, head)
+            # The bucket is opened only to compute the name of the label. That sends no request.
+            bucket = Internals(self._store).adapter_bucket(bucket_name)
+            label = Internals(bucket).large_entries().label_name(key, head)
             for part in (*part_names(head.token, head.parts), label):
                 # A part may have been evicted. An import counts such an entry as expired.
                 yield from rows.atomic_records([_PARTS + part.encode()]).items()

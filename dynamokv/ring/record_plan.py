@@ -119,9 +119,9 @@ def plan_region(
     residents stay, even if those residents are down or full. ``states`` overrides the members'
     states in the record."""
     owning = {owner for owners in region.owners for owner in owners}
-    # ``takers_of`` are the residents that stay. ``welcome`` are the members that may get a first
-    # partition.
+    # ``has_disks``: enough residents stay (``takers_of``), so that no visitor is needed.
     has_disks = len(takers_of(region)) >= limits.SAFE_COPIES
+    # The members that may get a first partition.
     welcome = up & set(residents_of(region)) if has_disks else up
     known = [it for it in region.members if it.node_id in welcome or it.node_id in owning]
     # ``placed_n`` is ``n``, less any copies beyond the third that would make the ring less safe.

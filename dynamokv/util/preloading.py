@@ -35,6 +35,7 @@ def preload_if_private() -> None:
             with suppress(ImportError):  # a bundled Python may lack it
                 import_module(name)
     if _is_private(PACKAGE):
+        # ``z85`` encodes the keys of encrypted connections, and is also imported at its first use.
         for name in ("zmq.utils.z85", *_modules_in(PACKAGE, "dynamokv")):
             import_module(name)
 

@@ -33,6 +33,6 @@ def all_catalogs(session: Access, scope: Scope) -> Call[dict[Key, BucketCatalog]
     while not pages.over:
         keys += yield from pages.keys(session)
     for key in sorted(keys):
-        bucket = sort_key_parts(key)[0]
-        found[bucket] = yield from bucket_catalog.load(scope.atomic(bucket, None, None))
+        bucket = sort_key_parts(key)[0]  # a catalog's key is its bucket's name, as a sort key
+        found[bucket] = yield from bucket_catalog.load(scope.atomic(bucket, ttl=None, timeout=None))
     return found

@@ -55,7 +55,9 @@ class SettledItems:
         self._session = session
         self._items = items
         self._persist = persist
-        self._raw_scope = HeldKeys(ask, items, until=0).scope  # takes storage names as keys
+        # Settings that take storage names as keys. The ``HeldKeys`` only supplies them, and sends
+        # nothing, so its deadline does not matter.
+        self._raw_scope = HeldKeys(ask, items, until=0).scope
         self._list_from(start or partition_range(0)[0])
 
     @property

@@ -66,7 +66,7 @@ class Rewrite:
         after: str | None,
         progress: Progress,
     ) -> None:
-        if scope.intercept:
+        if scope.intercept:  # set only within a transaction
             session.running()  # raises, because a transaction cannot list keys
         # The prefixes of all atomic buckets sort after those of the ordinary ones.
         self._is_atomic = scope.prefix >= atomic_name(b"", b"")

@@ -68,6 +68,7 @@ def _state(
 ) -> Call[SetState]:
     level = scope.level_of(consistency)
     budget_ms = scope.budget_of(timeout)
+    # ``id`` and ``version`` are filled in when the request is sent.
     reply = yield m.GetRequest(
         id=0, version=0, budget_ms=budget_ms, level=level, sealed=False, names=[scope.name(key)]
     )
@@ -120,6 +121,7 @@ def _page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, S
     """
     found = yield from _page_of_records(session, scope, pages)
     wall_ms = scope.clock.wall_ms()
+    # Tell the listing when each set changes by an expiry, so that it hands out none after that.
     pages.expiries = {key: next_expiry_ms(record, wall_ms) for key, record in found}
     states = [(key, set_of(scope, record).state) for key, record in found]
     return [(key, state) for key, state in states if state.adds]

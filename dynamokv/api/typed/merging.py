@@ -47,7 +47,7 @@ _LIBRARIES: Final = sys.stdlib_module_names | {"pydantic", "pydantic_core"}
 def merged(value_type: ValueType, values: list[Any], *, greatest: bool, prefer_json: bool) -> Any:
     """The merged value. Raises ``InvalidValue`` if it does not fit the type. ``prefer_json`` is as
     for ``ValueType.to_plain``."""
-    merger = TypedMerger(DeclaredType([value_type.schema], {}), greatest=greatest)
+    merger = TypedMerger(DeclaredType([value_type.schema], definitions={}), greatest=greatest)
     try:
         if not (changes := [*merger.changes(values, ())]):
             return values[0]
@@ -104,7 +104,7 @@ class TypedMerger(ValueMerger):
         if isinstance(value, Secret) or fields_of(value) is not None or _is_opaque(value):
             return object, origin_of(value)  # its class; ``Page`` for the generic ``Page[int]``
         if isinstance(value, Mapping):
-            return dict, self._declared.variant_of(value)
+            return dict, self._declared.variant_of(value)  # which ``TypedDict``, if any
         if self._declared.is_fixed_tuple(value):
             return tuple, len(value)
         kind = list if isinstance(value, deque) else super().kind_of(value)

@@ -19,9 +19,9 @@ read leases, so the *gate* says until when the table may be read. Its layout is:
     slot  = tag | checksum | start and end of the entry | serial number
     entry = name | copy
 
-A name's *tag* is its hash under the seed, and chooses its bucket. Entries are appended to a
-circular log, which overwrites the oldest ones. So a key that is read all the time misses once for
-each turn of the log.
+A name's *tag* is its hash under the seed, and chooses its bucket of the index, which has nothing to
+do with the key's bucket. Entries are appended to a circular log, which overwrites the oldest ones.
+So a key that is read all the time misses once for each turn of the log.
 
 Rules:
     - Readers take no lock. They copy what they need, and check the copy against its checksum.
@@ -139,9 +139,9 @@ class TableReader:
     def get(self, name: bytes) -> bytes | None:
         """The copy of a name; None if there is none, or the gate is closed."""
         memory = self._memory
-        gate, until, until_ns, seed, slots = self._gate
+        gate, until, until_ns, seed, use_slots = self._gate
         if memory[:_GATE_BYTES] != gate:
-            _, until, until_ns, seed, slots = self._gate = self._read_gate()
+            _, until, until_ns, seed, use_slots = self._gate = self._read_gate()
         if monotonic() >= until or time_ns() >= until_ns:
             return None
         if self._stamp is not None and self._stamp[:] != self._run:
@@ -157,8 +157,8 @@ class TableReader:
         if xxh3_64_intdigest(entry, tag ^ length) != checksum or entry[:length] != name:
             return None
         self._counter[0] += 1
-        if slots:
-            use = slot_of(name, slots)
+        if use_slots:
+            use = slot_of(name, use_slots)
             self._uses[use] = counted(self._uses[use], time_ns() // 1_000_000)
         return entry[length:]
 
@@ -167,11 +167,11 @@ class TableReader:
         the seed, and the number of slots for uses. A closed gate has ended at ``-inf``."""
         gate = self._memory[:_GATE_BYTES]
         _memory_barrier()
-        until, until_ms, seed, is_limited, slots = _GATE.unpack_from(gate)
+        until, until_ms, seed, is_limited, use_slots = _GATE.unpack_from(gate)
         is_torn = xxh3_64_digest(gate[: _GATE.size]) != gate[_GATE.size :]
         if is_torn or (is_limited and self._obeys_limits):
             return gate, -inf, 0, 0, 0
-        return gate, until - self._lag, until_ms * 1_000_000, seed, slots
+        return gate, until - self._lag, until_ms * 1_000_000, seed, use_slots
 
 
 class ReadTable(TableReader):
@@ -194,7 +194,7 @@ class ReadTable(TableReader):
         self._seed = int.from_bytes(os.urandom(7))
         self._until = -inf, 0  # as in ``open_until``
         self.is_limited = False
-        self._slots = 0  # in how many slots of the uses readers note their reads; 0 for none
+        self._use_slots = 0  # in how many slots of the uses readers note their reads; 0 for none
         memory[_RUN_AT : _RUN_AT + len(run)] = run
 
     def reader(self) -> TableReader:
@@ -257,13 +257,13 @@ class ReadTable(TableReader):
 
     def note_uses(self, slots: int) -> None:
         """Let readers note their reads from now on, in at least this many slots if they fit."""
-        self._slots = max(self._slots, min(slots, len(self._uses)))
+        self._use_slots = max(self._use_slots, min(slots, len(self._uses)))
         self._write_gate()
 
     def last_use(self, name: bytes) -> int:
         """The time of the last read of a name, with a count of its reads in the low bits. This
         resets the count."""
-        use = slot_of(name, self._slots or 1)
+        use = slot_of(name, self._use_slots or 1)
         if (time_and_count := self._uses[use]) & COUNT_MASK:
             self._uses[use] = time_and_count & ~COUNT_MASK
         return time_and_count
@@ -286,7 +286,7 @@ class ReadTable(TableReader):
         _TIME.pack_into(self._memory, _CLOCK_AT, monotonic())
 
     def _write_gate(self) -> None:
-        gate = _GATE.pack(*self._until, self._seed, self.is_limited, self._slots)
+        gate = _GATE.pack(*self._until, self._seed, self.is_limited, self._use_slots)
         _memory_barrier()
         self._memory[:_GATE_BYTES] = gate + xxh3_64_digest(gate)
 

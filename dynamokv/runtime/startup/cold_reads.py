@@ -35,10 +35,12 @@ class ColdReadSetup:
         self._engine = engine
         self.working_set: DiskWorkingSet | None = None
         if threads_max and isinstance(engine, LSMEngine):
+            # ``start`` runs a read on a thread of the pool, and ``soon`` an action on the loop.
             self.working_set = DiskWorkingSet(reads_of(engine), pool.start, pool.soon)
 
     def load(self, rng: Rng) -> boot.Remembered:
-        """Read the rows that the start needs. It blocks."""
+        """Read the rows that the start needs, and return what the store knows of this member
+        itself. It blocks."""
         if self.working_set is not None:
             self.working_set.load()
         self._has_images = has_images(self._engine)
@@ -52,6 +54,6 @@ class ColdReadSetup:
             return
         self.pool.end_round = runtime.flush  # sends what the fetched rows have led to
         gate = ColdReadGate(runtime.core.state, runtime.executor, runtime.line, self.working_set)
-        # While any messages wait in the line (``held``), calls for cold keys get batches of their
-        # own, so that they delay no others.
+        # ``line`` is where the member's messages wait. While it has any (``held``), calls for cold
+        # keys get batches of their own, so that they delay no others.
         runtime.calls.batch_apart(runtime.executor.held, gate.is_cold)

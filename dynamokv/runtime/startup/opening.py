@@ -25,7 +25,8 @@ from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
 
 def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:
     """Open the store of a member. It may read a lot, so call it off the event loop.
-    ``in_memory``: the directory is dynamokv's own, and is lost with the host.
+    ``in_memory``: the processes of a host share this member, and the user has given no
+    ``data_dir``. The directory is then one that dynamokv has chosen, and is lost with the host.
 
     Raises:
         StorageError: the directory cannot be used, or belongs to another engine.

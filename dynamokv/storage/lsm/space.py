@@ -497,10 +497,12 @@ class Space:
             return
         view = self._store.view
         written = self._log.written_bytes
+        # ``dropped`` are the key ranges that the store has given up, but the table still holds.
         deletions = (
             sum(memtable.deletions for memtable in view.memtables()),
             sum(table.deletions + len(table.dropped) for table in view.tree.tables()),
         )
+        # ``view.rows`` are the rows of the active memtable.
         state: object = (view.tree, len(view.rows), view.active.size_bytes // QUIET_BYTES)
         # The least garbage that is worth a purge.
         least_bytes = min(QUIET_GARBAGE_BYTES, self._room.headroom_bytes / 8)

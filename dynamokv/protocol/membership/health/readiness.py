@@ -39,6 +39,7 @@ def _waits_for(life: Lifecycle) -> str:
     # Step 2. ``refusal`` is set if the member serves nothing, as after it has lost that check.
     if health.refusal or life.phase is Phase.CHECKING:
         asking = "this member is asking its seeds and peers whether its ring is still theirs"
+        # ``why_behind`` is empty unless the member waits for a newer ring record.
         return health.refusal or life.meetings.why_behind() or asking
     topology = state.ring.record
     mine = topology.member(state.node_id)
@@ -170,13 +171,13 @@ def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
     for member in topology.members:
         done = progress["sources"].get(member.node_id.hex())
         if done is not None:
-            there = "reachable"
+            condition = "reachable"
             if member.node_id not in state.peers.up:
-                there = "not reached"
+                condition = "not reached"
                 to_do = "Start the members that are not reached"
             elif member.node_id in state.peers.full:
-                there = "its disk refuses writes"
-            sources.append(f"{member.address} ({'fully copied' if done else there})")
+                condition = "its disk refuses writes"
+            sources.append(f"{member.address} ({'fully copied' if done else condition})")
     return (
         f"this member has joined the ring, and is copying its partitions: {progress['rows']} rows "
         f"so far, {progress['partitions']} partitions left, from {', '.join(sources)}. {to_do}. "

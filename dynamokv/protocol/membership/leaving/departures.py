@@ -122,7 +122,9 @@ class Departures:
         ended = self.ended()
         # Keep the recent newcomers, and all that ``confirmed`` may count as successors.
         since = min([now - limits.REMOVE_SECONDS, *(self._linked_at[m] for m in ended)])
-        self._newcomers = {at: it for at, it in self._newcomers.items() if it.asked_at >= since}
+        self._newcomers = {
+            address: it for address, it in self._newcomers.items() if it.asked_at >= since
+        }
         watched_before = self._watched
         self._watched = {
             VACANT.encode() + member: member

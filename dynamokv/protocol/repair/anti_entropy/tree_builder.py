@@ -79,6 +79,7 @@ class TreeBuilder(BackgroundTask):
         # after this task's reads have waited for the disk.
         rate = self.state.load.background_rate
         if not rate.may_work(now) or rate.is_resting(now, "trees"):
+            # The base class has just set ``_step_at`` to the next step. No check comes earlier.
             self._check_at = max(self._check_at, self._step_at)
             return effects
         # This step's budget, in rows. Beginning a partition counts as ``TREE_BEGIN_ROWS`` rows.

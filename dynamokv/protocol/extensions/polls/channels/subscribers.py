@@ -169,6 +169,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
             for subscriber, handle in (*channel.subscribers, *channel.newcomers)
             if subscriber is session
         ]
+        # Only watches of keys have ``seals``, the checksums that make a context valid for a put.
         return Contents(now, handles, records, seals=[], behind=behind)
 
     def _tell(self, channel: SubscribedChannel, record: bytes) -> None:
@@ -192,7 +193,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     # --- owners -----------------------------------------------------------------------------------
 
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
-        """An owner has answered a poll, with what it had at the time ``confirmed`` or later."""
+        """An owner has answered a poll. ``confirmed`` is a monotonic time: with this answer, this
+        member has all of the owner's news up to then."""
         for handle, record in zip(news.handles, news.records, strict=True):
             channel = self._by_handle.get(handle)
             if channel is None or owner not in channel.owners:
