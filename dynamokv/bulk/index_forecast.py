@@ -126,7 +126,7 @@ class IndexForecast:
         pointer = yield from ask_atomic(self._scope, entry, Action.READ)
         if pointer.applied and (holder := entries.item_in(pointer.content)) != name:
             held = yield from ask_atomic(self._scope, holder, Action.READ)
-            if entry in entries.present_entries(holder, held.content):  # else the entry is stale
+            if entry in entries.entries_or_empty(holder, held.content):  # else the entry is stale
                 self._holders.update([holder], [name])
 
     def _refuse(self, name: bytes, reason: str) -> None:

@@ -50,10 +50,10 @@ from dynamokv.config.sources import (
     TOO_DEEP,
     Given,
     advice_for,
-    check_names,
     config_file,
     from_environment,
     from_file,
+    refuse_remarks_in_names,
     refuse_unknown,
 )
 from dynamokv.errors import ConfigError
@@ -212,7 +212,7 @@ class CommonConfig:
         chosen = _overridden(values, explicit)
         config = cls(**chosen)
         # Refuse a cluster, zone or region whose environment variable includes a trailing comment.
-        check_names(chosen)
+        refuse_remarks_in_names(chosen)
         return config
 
 

@@ -132,7 +132,7 @@ def from_environment(known: Collection[str]) -> dict[str, Given]:
     return found
 
 
-def check_names(values: Mapping[str, Any]) -> None:
+def refuse_remarks_in_names(values: Mapping[str, Any]) -> None:
     """Raise ``ConfigError`` if an environment variable gives ``cluster``, ``zone`` or ``region`` a
     value that includes a remark."""
     for name in ("cluster", "zone", "region"):

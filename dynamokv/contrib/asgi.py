@@ -84,8 +84,7 @@ class Monitor:
         elif store is None and web.SHOWN.get(path):
             response = web.failure(path, UsageError(NO_STORE))
         elif not self._details:
-            # ``verdict`` removes the reason from a probe's answer.
-            response = web.verdict(await self._answer(store, path, scope))
+            response = web.without_reason(await self._answer(store, path, scope))
         elif path or not scope["path"].rpartition("/")[2]:  # below the mount point, or at its "/"
             response = await self._answer(store, path or "/", scope)
         else:

@@ -91,7 +91,7 @@ def readiness(ready: bool, reason: str) -> Response:
     return _json(200 if ready else 503, {"ready": ready, "reason": reason})
 
 
-def verdict(probe: Response) -> Response:
+def without_reason(probe: Response) -> Response:
     """The answer of a probe without its reason, which may name addresses and paths."""
     if probe.status == 200:  # a success has no reason
         return probe

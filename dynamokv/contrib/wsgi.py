@@ -56,9 +56,11 @@ class Monitor:
         mount = environ.get("SCRIPT_NAME", "")
         query = environ.get("QUERY_STRING", "")
         if not self._details:
-            # ``verdict`` removes the reason from a probe's answer, and ``withheld`` is a 404.
+            # ``withheld`` is a 404.
             response = (
-                web.verdict(self._answer(path, query)) if path in web.PROBES else web.withheld()
+                web.without_reason(self._answer(path, query))
+                if path in web.PROBES
+                else web.withheld()
             )
         elif not path and mount.rpartition("/")[2]:
             # The mount point without its final slash, where the page needs other relative links.

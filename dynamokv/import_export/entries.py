@@ -91,7 +91,7 @@ ahead. A value such as 9999999999 means "for ever", whether it is a date or a du
 
 _YEAR_SECONDS: Final = 365 * 86_400
 
-PARTS_MAX: Final = 3 * limits.VALUE_BYTES_MAX
+ITEMS_MAX: Final = 3 * limits.VALUE_BYTES_MAX
 """The most items in all lists and dicts of an entry. The plain form can have more items than the
 stored value has bytes: with its type tags, ``{b"": 0}`` has five items for three bytes."""
 
@@ -418,9 +418,9 @@ def _check_item_count(value: Any) -> None:
     items = 0
     while level := [it for it in level if type(it) in (list, dict)]:
         items += sum(map(len, level))
-        if items > PARTS_MAX:
+        if items > ITEMS_MAX:
             raise ValueError(
-                f"the value has more than {PARTS_MAX:,} parts, and may have "
+                f"the value has more than {ITEMS_MAX:,} parts, and may have "
                 f"{limits.VALUE_BYTES_MAX:,} bytes at most"
             )
         level = list(chain.from_iterable(it.values() if type(it) is dict else it for it in level))

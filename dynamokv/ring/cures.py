@@ -17,7 +17,7 @@ from __future__ import annotations
 from dynamokv.limits import SAFE_COPIES
 from dynamokv.ring.extra_copies import placed_n, takers_of
 from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_plan import home_of
+from dynamokv.ring.record_plan import region_of_member
 from dynamokv.types import NodeId
 
 
@@ -26,7 +26,7 @@ def with_cure(text: str, record: RingRecord | None, node_id: NodeId) -> str:
     done at the member itself."""
     if record is None or (member := record.member(node_id)) is None:
         return text
-    home = home_of(record, node_id)  # its region
+    home = region_of_member(record, node_id)  # its region
     # ``placed_n`` is the number of copies that the region keeps, which may be less than ``n``.
     # ``takers_of`` are the region's members that stay. In a ring with disks, it leaves out the
     # members that keep their data in memory.

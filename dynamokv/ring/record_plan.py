@@ -35,7 +35,7 @@ def residents_of(region: Region | RingRecord) -> list[NodeId]:
     ]
 
 
-def voters_of(record: RingRecord) -> list[NodeId]:
+def eligible_voters(record: RingRecord) -> list[NodeId]:
     """The members that may vote: the residents whose region owns data, or is getting it
     (``may_own``). A visitor may not, because it forgets its votes."""
     owning = {member.node_id for member in record.members if record.may_own(member)}
@@ -140,7 +140,7 @@ def plan_region(
     return {move.partition: move.owners for move in moves}
 
 
-def home_of(record: RingRecord, node_id: NodeId) -> Region:
+def region_of_member(record: RingRecord, node_id: NodeId) -> Region:
     """The region of a member."""
     return region_in(record, record.region_of.get(node_id, ""))
 
@@ -158,7 +158,7 @@ def candidate(member: RingMember, *, durable: bool) -> planner.PlannedMember:
 
 def has_share(record: RingRecord, node_id: NodeId) -> bool:
     """Whether a plan would give this member partitions, once the moves under way have ended."""
-    region = home_of(record, node_id)
+    region = region_of_member(record, node_id)
     members = [candidate(it, durable=record.durable) for it in region.members if record.may_own(it)]
     owners = final_owners(region)
     moves = planner.plan(members, owners, placed_n(region), moves_max=len(owners))
@@ -192,7 +192,7 @@ def depends_on(record: RingRecord, node_id: NodeId, *, or_soon: bool = False) ->
     """Whether a ring with data directories is too small for a majority without this member: it is
     the only voter, or one of at most two owners of a partition that should have more.
     ``or_soon``: also if the member is still copying such a partition, and does not own it yet."""
-    region = home_of(record, node_id)
+    region = region_of_member(record, node_id)
     residents = residents_of(region)
     if record.n == 1 or not record.durable or node_id not in residents or len(residents) == 1:
         return False

@@ -456,7 +456,7 @@ def open_private(path: Path, flags: int) -> int:
     return os.open(path, flags, PRIVATE)
 
 
-def pass_on(socket: Path) -> None:
+def give_to_directory_owner(socket: Path) -> None:
     """If root has just bound this socket, give it to the owner of its directory."""
     if os.geteuid() == 0:
         with suppress(OSError):

@@ -28,21 +28,22 @@ class HomeProcess:
     """The process in which something was made.
 
     Attributes:
-        is_parent: the code now runs in a forked descendant of this process. It says the same as
-            ``is_inherited``, but without a system call, so gets and puts use it. A finalizer must
-            use ``is_inherited``, because it may run in a child before this flag is set.
+        is_known_inherited: the code now runs in a forked descendant of this process. It says the
+            same as ``is_inherited``, but without a system call, so gets and puts use it. A
+            finalizer must use ``is_inherited``, because it may run in a child before this flag is
+            set.
     """
 
-    __slots__ = ("_pid", "is_parent")
+    __slots__ = ("_pid", "is_known_inherited")
 
     def __init__(self) -> None:
         self._pid = os.getpid()
-        self.is_parent = False
+        self.is_known_inherited = False
 
     @property
     def is_inherited(self) -> bool:
         """Whether the caller runs in a process that was forked from this one."""
-        return self.is_parent or self._pid != os.getpid()
+        return self.is_known_inherited or self._pid != os.getpid()
 
 
 _origin = HomeProcess()
@@ -57,7 +58,7 @@ def origin() -> HomeProcess:
     global _origin
     with _locks.setdefault(os.getpid(), RLock()):
         if _origin.is_inherited:
-            _origin.is_parent = True
+            _origin.is_known_inherited = True
             _origin = HomeProcess()
             with ExitStack() as stack:
                 for action in reversed(_actions):

@@ -18,7 +18,7 @@ from dynamokv.runtime.cold_reads.read_pool import ReadPool
 from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.process.loop import NO_HOOKS
 from dynamokv.runtime.process.member import MemberRuntime
-from dynamokv.runtime.read_table.files import MemberCopyTable
+from dynamokv.runtime.read_table.files import MemberReadTable
 from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
@@ -101,7 +101,7 @@ def bare_member(loop: Any, core: Any, transport: Any, committer: Any) -> MemberR
         keys=None,
         committer=committer,
         read_pool=ReadPool(loop),
-        member_table=MemberCopyTable(),
+        member_table=MemberReadTable(),
         describe=lambda _: b"",
         make_observer=lambda _: CallObserver(),
         make_stop=lambda _: None,

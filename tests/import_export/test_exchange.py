@@ -351,7 +351,7 @@ def test_a_refusal_does_not_repeat_a_large_entry(kv: Any) -> None:
 
 
 def test_a_value_of_too_many_parts_is_refused_before_it_is_copied(kv: Any, monkeypatch) -> None:
-    monkeypatch.setattr(entries, "PARTS_MAX", 10)
+    monkeypatch.setattr(entries, "ITEMS_MAX", 10)
     with pytest.raises(UsageError, match="line 1: the value has more than 10 parts"):
         load(kv, json.dumps({"key": "a", "value": {"a": [[0] * 5] * 2}}))
 
@@ -402,7 +402,7 @@ def test_no_value_has_a_longer_entry_than_an_import_reads(kv: Any, item: Any, mo
     """An import stopped at a list of tuples, and left out all keys behind it."""
     kv["map"] = value = [item] * 2000
     fraction = len(encode_value(value, CBOR)) / limits.VALUE_BYTES_MAX
-    monkeypatch.setattr(entries, "PARTS_MAX", entries.PARTS_MAX * fraction)
+    monkeypatch.setattr(entries, "ITEMS_MAX", entries.ITEMS_MAX * fraction)
     for format, bound in {"jsonl": ENTRY_CHARACTERS_MAX, "cbor": ENTRY_BYTES_MAX}.items():
         data = exported(kv, format)
         assert len(data) < bound * fraction

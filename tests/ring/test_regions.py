@@ -6,7 +6,7 @@ from itertools import combinations, product
 import pytest
 
 from dynamokv.ring.record import MemberState
-from dynamokv.ring.record_plan import due_regions, plan_moves, voters_of
+from dynamokv.ring.record_plan import due_regions, eligible_voters, plan_moves
 from dynamokv.ring.regions import Stage, groups_at, have_all_writes, is_cut_off, stage_of
 from dynamokv.ring.replanning import Presence
 from dynamokv.types import Consistency
@@ -33,7 +33,7 @@ def in_regions(*names, n=3, size=3):
     record = settled_record(size, n=n).renamed(names[0])
     for at, name in enumerate(names[1:], 1):
         record = joined(record, name, *range(10 * at, 10 * at + size)).with_region(name)
-    return settle(record.with_voters(voters_of(record)))
+    return settle(record.with_voters(eligible_voters(record)))
 
 
 TWO = in_regions("eu", "us")
@@ -106,7 +106,7 @@ def test_a_region_waits_for_n_members_and_then_copies():
     record = joined(in_regions("eu"), "us", 10, 11)
     everyone = {*EU, *US}
     assert (due_regions(record, everyone), plan_moves(record, everyone)) == ([], {})
-    assert (stage_of(record, "us"), set(voters_of(record))) == (Stage.WAITING, set(EU))
+    assert (stage_of(record, "us"), set(eligible_voters(record))) == (Stage.WAITING, set(EU))
     record = joined(record, "us", 12)
     assert (due_regions(record, everyone - {US[0]}), due_regions(record, everyone)) == ([], ["us"])
     record = record.with_region("us")

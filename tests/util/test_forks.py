@@ -31,7 +31,7 @@ def life():
     assert parent.is_inherited
     assert own.get() == [] and own.get() is own.get()
     here = forks.origin()
-    assert parent.is_parent and not here.is_inherited and not here.is_parent
+    assert parent.is_known_inherited and not here.is_inherited and not here.is_known_inherited
     assert done == ["first", here]
     in_a_child(lambda: print(here.is_inherited, own.pop(), len(done), flush=True))
 

@@ -105,6 +105,7 @@ class BlockingManagementMethods(BlockingStore):
             timeout: seconds to wait; None waits until the data has moved.
 
         Raises:
+            ChangeRefused: the members have no room for the moves.
             ChangeTimeout: the timeout passed. A regrouping that has begun continues in the
                 background. It is safe to repeat the call.
         """

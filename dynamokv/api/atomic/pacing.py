@@ -111,11 +111,11 @@ def _rate_limit_in(reply: object) -> RateLimited | None:
 def each_of[T](
     starts: Sequence[Callable[[], Call[T]]],
     at_once: int,
-    persist: Callable[[Callable[[], Call[T]]], Call[T]],
+    with_retries: Callable[[Callable[[], Call[T]]], Call[T]],
 ) -> Call[list[T]]:
     """Run the calls that ``starts`` make, and return their results. They run concurrently, in
     groups of ``at_once``. Each call that fails because of the ring is then repeated alone, by
-    ``persist``."""
+    ``with_retries``."""
 
     def attempt(start: Callable[[], Call[T]]) -> Call[Any]:
         try:
@@ -128,14 +128,14 @@ def each_of[T](
         group = starts[first : first + at_once]
         found = yield from together([*map(attempt, group)])
         for start, result in zip(group, found, strict=True):
-            results.append((yield from persist(start)) if result is _FAILED else result)
+            results.append((yield from with_retries(start)) if result is _FAILED else result)
     return results
 
 
-class Persistence:
+class Retrier:
     """The retries of a call that creates or drops an index or a feed. Such a call must survive
-    temporary faults of the ring. So it runs each step as ``persist(start)``, which repeats the step
-    until it succeeds.
+    temporary faults of the ring. So it runs each step as ``with_retries(start)``, which repeats the
+    step until it succeeds.
 
     Args:
         unfinished: the text that begins its errors and warnings, such as "the index is not ready".

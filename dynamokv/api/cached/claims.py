@@ -114,11 +114,11 @@ class ResultClaim:
         while self._is_wanted:
             yield self._ttl_ms / 1000 * RENEW_AFTER
             if self.was_taken:
-                yield from self._persist(self._renew)
+                yield from self._with_retries(self._renew)
         del self._scheduler.on_close[self._task.wake]
-        yield from self._persist(self._settle)
+        yield from self._with_retries(self._settle)
 
-    def _persist(self, write: Callable[[], Call[None]]) -> Call[None]:
+    def _with_retries(self, write: Callable[[], Call[None]]) -> Call[None]:
         """Repeat a write until it is answered, or the claim must have expired."""
         now = self._scope.clock.monotonic
         seconds = self._ttl_ms / 1000

@@ -23,7 +23,7 @@ from typing import Final
 
 from dynamokv import errors, limits
 from dynamokv.api.atomic import bucket_catalog as catalogs
-from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Persistence
+from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Retrier
 from dynamokv.api.feeds.queues import Feed
 from dynamokv.api.indexes.index_builds import POLL_SECONDS_MAX
 from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckpoint
@@ -53,14 +53,15 @@ def checkpoint_of(feed: Feed) -> SharedCheckpoint:
 class FeedCopy:
     """One caller's part in copying the items into a feed, after it has raised the fence.
 
-    ``persist(start)`` repeats a step through faults of the ring, and ``persist.wait`` pauses. Both
-    raise once the timeout of ``create_feed`` has passed, so a pause of 0 only checks that timeout.
+    ``with_retries(start)`` repeats a step through faults of the ring, and ``with_retries.wait``
+    pauses. Both raise once the timeout of ``create_feed`` has passed, so a pause of 0 only checks
+    that timeout.
     """
 
-    def __init__(self, session: Access, feed: Feed, persist: Persistence) -> None:
+    def __init__(self, session: Access, feed: Feed, with_retries: Retrier) -> None:
         self._session = session
         self._feed = feed
-        self._persist = persist
+        self._with_retries = with_retries
         self._shared = checkpoint_of(feed)
         self._at_once = COPIES_AT_ONCE
 
@@ -68,30 +69,32 @@ class FeedCopy:
         """Return once all items are copied, or the feed is no longer building."""
         backoff = Backoff(PAUSE_SECONDS_MIN, POLL_SECONDS_MAX)
         while (yield from self._is_building()):
-            checkpoint = yield from self._persist(self._shared.read)
+            checkpoint = yield from self._with_retries(self._shared.read)
             if self._shared.has_builder(checkpoint):
-                yield from self._persist.wait(backoff.take(), "another caller copies the items")
-            elif (yield from self._persist(partial(self._shared.save, checkpoint))):
+                yield from self._with_retries.wait(
+                    backoff.take(), "another caller copies the items"
+                )
+            elif (yield from self._with_retries(partial(self._shared.save, checkpoint))):
                 return (yield from self._copy_from(checkpoint.position))
 
     def _is_building(self) -> Call[bool]:
-        catalog = yield from self._persist(partial(catalogs.load, self._feed.items))
+        catalog = yield from self._with_retries(partial(catalogs.load, self._feed.items))
         stored = catalog.same_feed(self._feed.stored)
         return stored is not None and stored.state == "building"
 
     def _copy_from(self, position: bytes) -> Call[None]:
-        items = SettledItems(self._session, self._feed.items, self._persist, position)
+        items = SettledItems(self._session, self._feed.items, self._with_retries, position)
         while True:
             # The next items, by storage name, and the position at which the listing goes on.
             _, states, following = yield from items.take()
             while states:
-                yield from self._persist(partial(self._copy_some, states))
+                yield from self._with_retries(partial(self._copy_some, states))
             if items.over or not (yield from self._is_building()):
                 return
             # ``save`` is a compare-and-set against the version that ``read`` has seen.
-            yield from self._persist(self._shared.read)
-            yield from self._persist(partial(self._shared.save, BuildCheckpoint(following)))
-            yield from self._persist.wait(0.0, "some items are copied")
+            yield from self._with_retries(self._shared.read)
+            yield from self._with_retries(partial(self._shared.save, BuildCheckpoint(following)))
+            yield from self._with_retries.wait(0.0, "some items are copied")
 
     def _copy_some(self, states: dict[bytes, KeyCopy]) -> Call[None]:
         """Copy the first items in one transaction, and take them out of ``states``."""

@@ -35,7 +35,7 @@ from dynamokv.api.atomic.bucket_catalog import (
     StoredFeed,
 )
 from dynamokv.api.atomic.fences import lift_if_unused, load_repaired, raise_fence
-from dynamokv.api.atomic.pacing import Persistence
+from dynamokv.api.atomic.pacing import Retrier
 from dynamokv.api.feeds import backlogs
 from dynamokv.api.feeds.backlogs import FeedInfo
 from dynamokv.api.feeds.copies import FeedCopy, checkpoint_of
@@ -136,9 +136,9 @@ def drop_feed(
 
 
 class _FeedChange:
-    """One call that creates or drops the feed of this name. ``_persist`` repeats a step until it
-    succeeds, or the timeout passes. ``unfinished`` is the text for the error at the timeout, such
-    as "is not ready"."""
+    """One call that creates or drops the feed of this name. ``_with_retries`` repeats a step until
+    it succeeds, or the timeout passes. ``unfinished`` is the text for the error at the timeout,
+    such as "is not ready"."""
 
     def __init__(
         self, session: Access, scope: Scope, name: str, unfinished: str, timeout: Duration | None
@@ -146,14 +146,14 @@ class _FeedChange:
         check_bucket(scope)
         check_name(name)
         self._subject = f"the feed {name!r} of the bucket {scope.bucket!r}"
-        self._persist = Persistence(
+        self._with_retries = Retrier(
             whole_bucket(scope),
             f"{self._subject} {unfinished}",
             seconds_to_wait(timeout),
             errors.Overloaded,
         )
         self._session = session
-        self._scope = self._persist.scope
+        self._scope = self._with_retries.scope
         self._name = name
 
     def create(self, existing: bool, queues: int | None, max_backlog: int | None) -> Call[FeedInfo]:
@@ -184,7 +184,7 @@ class _FeedChange:
             # keys that this call has added, and the fence that this call has raised, so clean up
             # here.
             yield from self._delete_keys(catalog)
-            yield from self._persist(partial(lift_if_unused, self._scope, catalog))
+            yield from self._with_retries(partial(lift_if_unused, self._scope, catalog))
             raise errors.UsageError(f"{self._subject} was dropped meanwhile: repeat the call")
         if found.state == "lost":
             _log.warning(
@@ -192,13 +192,13 @@ class _FeedChange:
                 "then create_feed(existing=True)",
                 self._subject,
             )
-        return (yield from self._persist(partial(backlogs.measure, Feed(self._scope, found))))
+        return (yield from self._with_retries(partial(backlogs.measure, Feed(self._scope, found))))
 
     def _add(self, wanted: StoredFeed) -> Call[tuple[BucketCatalog, StoredFeed]]:
         """Add the wanted feed to the catalog, unless a feed of this name exists. Returns the
         catalog, and the new or existing feed. A feed that is being dropped is removed first."""
         # If the catalog does not fit the fence, ``load_repaired`` first marks its feeds as lost.
-        catalog = yield from self._persist(partial(load_repaired, self._scope))
+        catalog = yield from self._with_retries(partial(load_repaired, self._scope))
         while (stored := catalog.feed(self._name)) is None or stored.state == "dropping":
             if stored is not None:
                 yield from self._finish_drop(catalog, stored)
@@ -213,7 +213,7 @@ class _FeedChange:
         if not self._is_upgraded():
             # In a worker process, the copy of the ring's topology may be out of date. A request to
             # raise the fence to 0 changes nothing, but brings that copy up to date.
-            yield from self._persist(partial(raise_fence, self._scope, catalog_version=0))
+            yield from self._with_retries(partial(raise_fence, self._scope, catalog_version=0))
         if not self._is_upgraded():
             raise errors.UpgradeRequired(
                 "a feed needs a ring that can no longer go back to the previous release: upgrade "
@@ -229,7 +229,7 @@ class _FeedChange:
         and then no writer has ever added a change to this feed. So a creation takes the feed out of
         the catalog again and raises the error, whereas a drop simply goes on."""
         try:
-            yield from self._persist(partial(raise_fence, self._scope, catalog.version))
+            yield from self._with_retries(partial(raise_fence, self._scope, catalog.version))
         except errors.UsageError:
             if stored.state != "dropping":
                 yield from self._change(lambda it: it.without_feed(stored))
@@ -245,14 +245,14 @@ class _FeedChange:
         values: dict[bytes, Any] = {it.floor: 0 for it in feed.queues}
         values |= {it.position: QueuePosition().encode() for it in feed.queues}
         values[feed.roster] = encode_roster([])
-        yield from self._persist(
+        yield from self._with_retries(
             lambda: together([calls.write(feed.scope, *it, version=0) for it in values.items()])
         )
         feed.wake_followers()
         if feed.stored.existing:
-            yield from FeedCopy(self._session, feed, self._persist).run()
+            yield from FeedCopy(self._session, feed, self._with_retries).run()
         catalog = yield from self._change(lambda it: it.with_feed_state(feed.stored, "ready"))
-        yield from self._persist(checkpoint_of(feed).delete)
+        yield from self._with_retries(checkpoint_of(feed).delete)
         if catalog.may_have_had_feed(self._name):
             yield from self._delete_keys(catalog)  # those of an earlier feed whose catalog was lost
         return catalog
@@ -265,7 +265,7 @@ class _FeedChange:
             stored = catalog.feed(self._name)
             return stored is not None and feed_id not in (None, stored.id)
 
-        yield from self._persist(partial(load_repaired, self._scope))
+        yield from self._with_retries(partial(load_repaired, self._scope))
         catalog = yield from self._change(
             lambda it: it if is_spared(it) else it.with_feed_dropping(self._name)
         )
@@ -275,7 +275,7 @@ class _FeedChange:
             catalog = yield from self._finish_drop(catalog, stored)
         elif catalog.version:  # 0 would mean that the bucket has no catalog
             yield from self._delete_keys(catalog)
-        yield from self._persist(partial(lift_if_unused, self._scope, catalog))
+        yield from self._with_retries(partial(lift_if_unused, self._scope, catalog))
         return stored is not None
 
     def _finish_drop(self, catalog: BucketCatalog, stored: StoredFeed) -> Call[BucketCatalog]:
@@ -285,9 +285,9 @@ class _FeedChange:
         yield from self._raise_fence(catalog, stored)
         items = Pages(self._scope.of_any_kind())
         while not items.over:  # listing the items waits for those that transactions have locked
-            yield from self._persist(partial(items.names, self._session))
+            yield from self._with_retries(partial(items.names, self._session))
         yield from self._delete_keys(catalog)
-        yield from self._persist(checkpoint_of(feed).delete)
+        yield from self._with_retries(checkpoint_of(feed).delete)
         return (yield from self._change(lambda it: it.with_feed_dropped(stored)))
 
     def _delete_keys(self, catalog: BucketCatalog) -> Call[None]:
@@ -307,12 +307,12 @@ class _FeedChange:
 
         pages = Pages(rows, stem, of_items=True)
         while not pages.over:
-            keys = yield from self._persist(partial(pages.names, self._session))
+            keys = yield from self._with_retries(partial(pages.names, self._session))
             if ended := [*filter(is_ended, keys)]:
-                yield from self._persist(partial(delete_keys, by_full_name, ended))
+                yield from self._with_retries(partial(delete_keys, by_full_name, ended))
                 # A pause of no length, which raises if the timeout has passed.
-                yield from self._persist.wait(0.0, "some of its backlog is deleted")
+                yield from self._with_retries.wait(0.0, "some of its backlog is deleted")
 
     def _change(self, step: Callable[[BucketCatalog], BucketCatalog]) -> Call[BucketCatalog]:
         """Replace the catalog by ``step(catalog)``, with retries, and return that."""
-        return self._persist(partial(catalogs.change, self._scope, step))
+        return self._with_retries(partial(catalogs.change, self._scope, step))

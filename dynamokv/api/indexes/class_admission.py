@@ -49,7 +49,7 @@ from dynamokv.api.transactions.workspace import KeyCopy
 from dynamokv.api.typed.field_readings import ANY
 
 
-def checked_reading(entries: IndexEntries) -> ClassReading | None:
+def require_fitting_class(entries: IndexEntries) -> ClassReading | None:
     """The reading of the bucket object's class; None without one, or for an index by a function.
     Raises ``UsageError`` if no query could use this index with this class."""
     if (reading := _reading_of(entries)) and (problem := misfit_of(entries, reading)):
@@ -187,7 +187,7 @@ class ClassAdmission:
         as_read = entries.entries_as_read(item, content) if content else None
         if not as_read and self._rules.lost and not self._rules.renamed:
             return as_read is not None  # an older class lacks the field, but its writes keep it
-        if as_read not in (None, entries.present_entries(item, content)):
+        if as_read not in (None, entries.entries_or_empty(item, content)):
             if self._has_code:
                 remember_counterexample(entries, item)
             raise errors.UsageError(
@@ -213,7 +213,7 @@ class ClassAdmission:
         entries = self._entries
         if not (entries.is_unique and self._stored.is_complete):
             return False
-        new = entries.present_entries(item, after) - entries.present_entries(item, before)
+        new = entries.entries_or_empty(item, after) - entries.entries_or_empty(item, before)
         if not new:
             return False
         # A value that the class has already read from the item is not new, as in a ``rewrite``.
@@ -292,7 +292,7 @@ class ClassAdmission:
             return {}
         _, items = yield from sample(session, entries, SAMPLE_ITEMS)
         for item, content in items.items():
-            present = entries.present_entries(item, content)
+            present = entries.entries_or_empty(item, content)
             if present and entries.entries_as_read(item, content) == present:
                 return {}
         return {path: kinds_of(it - {ANY}) for path, it in _types_of_all(entries, items).items()}

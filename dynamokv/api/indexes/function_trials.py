@@ -89,7 +89,7 @@ class FunctionTrial:
         bucket with the class of those items. So it may write values that get no entry in the index.
         """
         if self.problem and (
-            self._reads_indexed_items or self._entries.present_entries(item, after)
+            self._reads_indexed_items or self._entries.entries_or_empty(item, after)
         ):
             raise errors.UsageError(self.problem)
 

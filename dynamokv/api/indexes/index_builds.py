@@ -37,7 +37,7 @@ from typing import Final
 from dynamokv import errors, limits
 from dynamokv.api.atomic import bucket_catalog as catalogs
 from dynamokv.api.atomic.bucket_catalog import BucketCatalog
-from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Persistence, each_of
+from dynamokv.api.atomic.pacing import PAUSE_SECONDS_MIN, Retrier, each_of
 from dynamokv.api.indexes.index_checkpoints import BuildCheckpoint, SharedCheckpoint
 from dynamokv.api.indexes.index_checks import IndexCheck, IndexReport, Progress, changed_meanwhile
 from dynamokv.api.indexes.index_entries import MARGIN_MS, FoundIndex
@@ -84,10 +84,10 @@ class IndexBuild(IndexCheck):
     _margin_ms = MARGIN_MS // 2  # how long an entry must outlive its item; allows for clock error
 
     def __init__(
-        self, session: Access, index: FoundIndex, progress: Progress, persistence: Persistence
+        self, session: Access, index: FoundIndex, progress: Progress, retrier: Retrier
     ) -> None:
         super().__init__(session, index, repair=True, progress=progress)
-        self._persistence = persistence
+        self._persistence = retrier
         self._items = self._entries.items  # the scope of the indexed bucket
         self._raw_scope = HeldKeys(ask, self._items, until=0).scope  # takes storage names as keys
         self._shared = SharedCheckpoint(self._items, self._entries.index.name)
@@ -101,7 +101,7 @@ class IndexBuild(IndexCheck):
         backoff = Backoff(PAUSE_SECONDS_MIN, POLL_SECONDS_MAX)
         has_led = False
         while (yield from self._is_building()):
-            checkpoint = yield from self._persist(self._shared.read)
+            checkpoint = yield from self._with_retries(self._shared.read)
             if checkpoint.left_out:  # an earlier release has skipped odd items, so start again
                 checkpoint = BuildCheckpoint(adding=checkpoint.adding, saved_ms=checkpoint.saved_ms)
             self._checkpoint = checkpoint
@@ -112,7 +112,7 @@ class IndexBuild(IndexCheck):
                 self._report_progress()
                 reason = f"another caller has built it for {self._tally.counts['items']:,} items"
                 yield from self._persistence.wait(backoff.take(), reason)
-            elif (yield from self._persist(partial(self._shared.save, checkpoint))):
+            elif (yield from self._with_retries(partial(self._shared.save, checkpoint))):
                 has_led = True
                 yield from self._lead()
         if has_led:
@@ -120,7 +120,7 @@ class IndexBuild(IndexCheck):
                 yield from self._shared.delete()
         return self._tally.report()
 
-    def _persist[T](self, start: Callable[[], Call[T]]) -> Call[T]:
+    def _with_retries[T](self, start: Callable[[], Call[T]]) -> Call[T]:
         """Repeat a call through faults of the ring, until the timeout of the build."""
         return self._persistence(start)
 
@@ -128,7 +128,9 @@ class IndexBuild(IndexCheck):
         """Read the catalog. False once the index is ready. Raises ``UsageError`` if it was
         dropped."""
         name = catalogs.catalog_name(self._items)
-        found = yield from self._persist(partial(ask, self._raw_scope, name, None, Action.READ))
+        found = yield from self._with_retries(
+            partial(ask, self._raw_scope, name, None, Action.READ)
+        )
         catalog = catalogs.catalog_in(self._items, found.content)
         # A checkpoint counts only if it was saved in this ring, and under this version of the
         # catalog's key.
@@ -157,16 +159,16 @@ class IndexBuild(IndexCheck):
         yield from self._change(lambda it: it.with_ready(stored))
 
     def _change(self, step: Callable[[BucketCatalog], BucketCatalog]) -> Call[BucketCatalog]:
-        return self._persist(partial(catalogs.change, self._items, step))
+        return self._with_retries(partial(catalogs.change, self._items, step))
 
     def _save_progress(self, saved: bytes) -> Call[bool]:
         """Save the checkpoint, and return True. But return False if the index is ready, or another
         builder has passed the position that this one has last ``saved``."""
         if not (yield from self._is_building()):
             return False
-        if (yield from self._persist(self._shared.read)).position > saved:
+        if (yield from self._with_retries(self._shared.read)).position > saved:
             return False
-        yield from self._persist(partial(self._shared.save, self._checkpoint))
+        yield from self._with_retries(partial(self._shared.save, self._checkpoint))
         return True
 
     def _end_step(self) -> Call[None]:
@@ -185,7 +187,7 @@ class IndexBuild(IndexCheck):
             return True
         pages = Pages(entries.scope, entries.stem, of_items=True)
         while not pages.over:
-            if names := (yield from self._persist(partial(pages.names, self._session))):
+            if names := (yield from self._with_retries(partial(pages.names, self._session))):
                 if not (yield from self._save_progress(b"")):
                     return False
                 yield from self._examine_all(names, self._fault_of_entry)
@@ -261,13 +263,13 @@ class IndexBuild(IndexCheck):
                 doubtful[item] = None
 
         tried = set[tuple[bytes, bytes]]()  # an attempt that has failed may have added its entry
-        yield from each_of([partial(add, *it) for it in wanted], STEP_ITEMS, self._persist)
+        yield from each_of([partial(add, *it) for it in wanted], STEP_ITEMS, self._with_retries)
         # The report counts the items that lacked an entry. The doubtful ones are left to
         # ``_examine_all``.
         self._tally.counts["missing"] += len(added.keys() - doubtful)
         yield from self._examine_all([*doubtful], self._fault_of_item)
         if added:
-            changed = yield from self._persist(partial(self._changed, heads))
+            changed = yield from self._with_retries(partial(self._changed, heads))
             suspects = [entry for item in changed for entry in added.get(item, ())]
             yield from self._examine_all(suspects, self._fault_of_entry)
 

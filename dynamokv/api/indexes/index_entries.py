@@ -115,7 +115,7 @@ class IndexEntries:
             raise self._refusal(item, error) from error
         return entries
 
-    def present_entries(self, item: bytes, content: bytes) -> set[bytes]:
+    def entries_or_empty(self, item: bytes, content: bytes) -> set[bytes]:
         """``entries_of`` for a value that is stored already. An odd item has none."""
         try:
             return self.entries_of(item, content)
@@ -129,7 +129,7 @@ class IndexEntries:
             rewritten = calls.encode(self.items, calls.decode(self.items, content))
         except errors.UsageError:
             return None
-        return self.present_entries(item, rewritten)
+        return self.entries_or_empty(item, rewritten)
 
     @property
     def misfit(self) -> str:
@@ -182,7 +182,7 @@ class IndexEntries:
         if not (content := space[entry].content):
             return None
         item = self.item_in(content)
-        return item if entry in self.present_entries(item, space[item].content) else None
+        return item if entry in self.entries_or_empty(item, space[item].content) else None
 
     def changes(
         self, space: Workspace, item: bytes, after: KeyCopy, *, is_complete: bool
@@ -193,7 +193,7 @@ class IndexEntries:
         before = space[item]
         is_unique = self.is_unique
         changes = {}
-        new = old = self.present_entries(item, before.content)
+        new = old = self.entries_or_empty(item, before.content)
         # A write that changes only the expiry keeps the version, and is allowed for an odd item.
         # But a complete index by a function has no odd items. If the function fails there, the
         # fault is in this process, and the write must raise: otherwise the item would get a new

@@ -314,7 +314,7 @@ class IndexUpkeep:
 def _check_rebuilding(entries: IndexEntries, item: bytes, before: bytes, after: bytes) -> None:
     """Refuse a write that gives an item a new value in a unique index that awaits its rebuild. The
     index may lack entries, so it cannot tell whether that value is taken."""
-    if entries.present_entries(item, after) - entries.present_entries(item, before):
+    if entries.entries_or_empty(item, after) - entries.entries_or_empty(item, before):
         raise errors.UnfinishedIndex(
             f"the unique index {entries.index.name!r} of the bucket {entries.items.bucket!r} takes "
             "no new value until it is built again after a restore or a loss of data, so "

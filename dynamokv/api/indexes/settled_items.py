@@ -21,7 +21,7 @@ from functools import partial
 from typing import Final
 
 from dynamokv import errors, limits
-from dynamokv.api.atomic.pacing import Persistence, each_of
+from dynamokv.api.atomic.pacing import Retrier, each_of
 from dynamokv.api.listings.read_ahead import ReadAhead
 from dynamokv.api.plumbing.atomic_request import ask
 from dynamokv.api.plumbing.calls import Call, Scope
@@ -47,14 +47,14 @@ class SettledItems:
     """The items of the bucket with the settings ``items``, in steps.
 
     Args:
-        persist: repeats a request through faults of the ring, until the caller's timeout.
+        with_retries: repeats a request through faults of the ring, until the caller's timeout.
         start: the position at which an earlier step has ended; empty for the first.
     """
 
-    def __init__(self, session: Access, items: Scope, persist: Persistence, start: bytes) -> None:
+    def __init__(self, session: Access, items: Scope, with_retries: Retrier, start: bytes) -> None:
         self._session = session
         self._items = items
-        self._persist = persist
+        self._with_retries = with_retries
         # Settings that take storage names as keys. The ``HeldKeys`` only supplies them, and sends
         # nothing, so its deadline does not matter.
         self._raw_scope = HeldKeys(ask, items, until=0).scope
@@ -103,7 +103,7 @@ class SettledItems:
         states = dict[bytes, KeyCopy]()
         size = 0
         while True:
-            page = yield from self._persist(self._next_page)
+            page = yield from self._with_retries(self._next_page)
             wall_ms = self._items.clock.wall_ms()
             to_settle = {}
             for row, record in zip(page.keys, page.records, strict=True):
@@ -119,7 +119,9 @@ class SettledItems:
                     size += len(agreed.content)
                 elif value is None or records.has_value(record):
                     to_settle[item] = partial(self._settle, item, is_disputed=value is None)
-            found = yield from each_of([*to_settle.values()], limits.CALLS_AT_ONCE, self._persist)
+            found = yield from each_of(
+                [*to_settle.values()], limits.CALLS_AT_ONCE, self._with_retries
+            )
             states.update(zip(to_settle, found, strict=True))
             size += sum(len(it.content) for it in found)
             if self._pages.over or len(heads) >= STEP_ITEMS or size >= limits.CALLS_AT_ONCE_BYTES:

@@ -443,7 +443,9 @@ class SharedCommit:
             return
         self._may_commit = False
         for write in self._firsts:
-            write.goes_alone |= write.item == commit.lost_at  # the first key it could not hold
+            write.goes_alone |= (
+                write.item == commit.first_unheld_key
+            )  # the first key it could not hold
 
     def may_commit(self) -> bool:
         """Whether to commit, which is asked once all keys are held. From then on, a caller that

@@ -77,13 +77,13 @@ class AbandonedParts:
         del scheduler.on_close[self._task.wake]
 
     def _is_committed(self) -> Call[bool]:
-        return self._are_used is not None and (yield from self._persist(self._are_used))
+        return self._are_used is not None and (yield from self._with_retries(self._are_used))
 
     def _delete(self) -> Call[None]:
         for name in self._names:
-            yield from self._persist(partial(atomic_calls.delete, self._scope, name))
+            yield from self._with_retries(partial(atomic_calls.delete, self._scope, name))
 
-    def _persist(self, call: Callable[[], Call[bool]]) -> Call[bool]:
+    def _with_retries(self, call: Callable[[], Call[bool]]) -> Call[bool]:
         """Repeat a call until it succeeds. Raises once the handle is closed, or the time is up."""
         while True:
             try:

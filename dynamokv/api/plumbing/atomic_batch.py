@@ -152,8 +152,7 @@ def _must_queue(
     batch would overtake."""
     latest = scope.pending.latest
     earlier = [it.ahead for it in reserved.values()] if reserved else map(latest.get, names)
-    # ``is_indexed`` marks every write that waits in the queue or is about to, even without indexes.
-    return any(it.is_indexed for it in filter(None, earlier))
+    return any(it.is_queued for it in filter(None, earlier))
 
 
 def outcomes_of(batch: m.AtomicBatch) -> Call[list[Any]]:

@@ -116,7 +116,7 @@ def ask(
             earlier = pending.ahead if resumed else pending.earlier  # ``ahead`` skips ended writes
             has_catalog = scope.catalogs and name[: name[0] - TO_PREFIX_BYTES] in scope.catalogs
             has_id = request is not None and type(request) is not RetryToken
-            if has_id or scope.indexes or has_catalog or (earlier and earlier.is_indexed):
+            if has_id or scope.indexes or has_catalog or (earlier and earlier.is_queued):
                 indexed = scope.indexed_write(scope, name, pending, timeout, until, has_id)
         while True:
             # The zeros are ``id`` and ``version``, which are filled in when the request is sent.

@@ -26,14 +26,14 @@ class PendingWrite:
 
     Attributes:
         earlier: the write of the same key that was under way when this one began.
-        is_indexed: it waits in its key's queue, or is about to. This is also true of a reserved
+        is_queued: it waits in its key's queue, or is about to. This is also true of a reserved
             write in a bucket without indexes. Later writes must not be sent past it.
         is_over: its call has ended, with whatever outcome.
         turn: its place in the key's queue (a ``TransactionTurn``), once it has entered that queue.
     """
 
     earlier: PendingWrite | None = None
-    is_indexed = is_over = False
+    is_queued = is_over = False
     turn: Any = None
 
     @property
@@ -64,7 +64,7 @@ class PendingWrite:
         timeouts of the callers behind it."""
         turn = self.turn
         self.turn = None
-        self.is_indexed = False
+        self.is_queued = False
         if turn is not None:
             turn.leave(is_served=is_served)
 
@@ -88,7 +88,7 @@ class PendingWrites(threading.local):
         """Like ``link``, for writes that are sent later. Further writes of these keys must wait."""
         links = self.link(names)
         for link in links.values():
-            link.is_indexed = True
+            link.is_queued = True
         return links
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -89,7 +89,7 @@ class Rewrite:
         scope = self._scope
         count = 0
         while not self._pages.over:
-            names = yield from self._persist(partial(self._pages.names, self._session))
+            names = yield from self._with_retries(partial(self._pages.names, self._session))
             keys = [it[len(scope.prefix) :] for it in names if kind_of(it) is not KeyKind.COUNTER]
             for first in range(0, len(keys), KEYS_AT_ONCE):
                 count += yield from self._rewrite_all(keys[first : first + KEYS_AT_ONCE])
@@ -103,9 +103,9 @@ class Rewrite:
 
     def _rewrite_all(self, keys: list[bytes]) -> Call[int]:
         """Rewrite these keys concurrently, and return how many were written. A key that fails
-        because of the ring is repeated alone, by ``_persist``."""
+        because of the ring is repeated alone, by ``_with_retries``."""
         starts = [partial(self._noting_errors, it, self._rewrite_of(it).run) for it in keys]
-        written = yield from each_of(starts, KEYS_AT_ONCE, self._persist)
+        written = yield from each_of(starts, KEYS_AT_ONCE, self._with_retries)
         if self._progress and not self._failures:
             self._progress(keys[-1].hex())
         # The only member of a ring answers at once, so only this pause lets the event loop run.
@@ -126,7 +126,7 @@ class Rewrite:
             self._failures += 1
             return False
 
-    def _persist[T](self, start: Callable[[], Call[T]]) -> Call[T]:
+    def _with_retries[T](self, start: Callable[[], Call[T]]) -> Call[T]:
         """Run the call that ``start`` makes, and keep trying while a rate limit refuses it."""
         # ``within_rate`` repeats single requests, and ``paced`` the whole call. A call pauses by
         # yielding seconds, so ``[seconds]`` is one pause before a request is repeated.

@@ -62,7 +62,7 @@ def _probe(request: Any) -> Any:
     elif getattr(settings, "DYNAMOKV_PROBE_DETAILS", False) and not _is_forwarded(request):
         answer = _readiness(query)
     else:
-        answer = web.verdict(_readiness(query))  # the same answer, without its reason
+        answer = web.without_reason(_readiness(query))
     response = HttpResponse(answer.body, status=answer.status, headers=dict(answer.headers))
     response._has_been_logged = True  # or Django mails each 503 to ADMINS
     return response

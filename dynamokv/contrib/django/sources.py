@@ -204,7 +204,7 @@ class Configured(Source):
         # The handle is not connected yet. This is the policy that opens it, and says when it has.
         self._opening = cast("LazyOpening", lazy_opening(self.handle))
         has_peers = isinstance(config, NodeConfig) and config.shared is True and bool(config.seeds)
-        self._lacks_installed_app = has_peers and process.lacks_entry()
+        self._lacks_installed_app = has_peers and process.lacks_installed_app()
         if self._lacks_installed_app:
             log.warning(NO_ENTRY)
 

@@ -167,9 +167,8 @@ class ReadSet:
         """The records ``found``, without the versions below the horizon that ``local`` lacks. A key
         that has moved away from this node is left as it is: its horizon may still be here, but its
         local copy proves nothing."""
-        # ``believe`` returns the part of the other owner's record that is not known to be deleted.
         return [
-            state.horizons.believe(key, it, held)
+            state.horizons.without_deleted(key, it, held)
             if it is not held and is_replica(state.ring, state.node_id, key)
             else it
             for key, it, held in zip(self.keys, found, local, strict=False)

@@ -23,7 +23,7 @@ from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Send
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.extensions.paxos.decision import read
 from dynamokv.protocol.extensions.paxos.operation import AtomicOp
-from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp, may_be_decided
+from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp, confirmable_copy
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.extensions.state import ExtendedState
 from dynamokv.protocol.fast_path.quorum_of_two import FastRead, Owners
@@ -58,7 +58,7 @@ class FastAtomicRead(FastRead):
         [key] = self.keys
         partition = partition_of(key)
         try:
-            found = may_be_decided(state, key)  # the durable promise, record and register
+            found = confirmable_copy(state, key)  # the durable promise, record and register
         except StorageError:
             return None
         if found is None:

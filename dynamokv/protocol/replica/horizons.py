@@ -198,7 +198,7 @@ class HorizonTable:
         latest = max((dot.time for dot in records.dots_of(record)), default=self.watermark)
         return latest < self.watermark
 
-    def believe(self, key: bytes, shown: bytes, held: bytes) -> bytes:
+    def without_deleted(self, key: bytes, shown: bytes, held: bytes) -> bytes:
         """The part of another owner's record, ``shown``, that is not known to be deleted. ``held``
         is this node's current record. The other owner may have been down, or restored from a
         backup."""

@@ -26,7 +26,7 @@ from dynamokv.runtime.commits.committer import Committer
 from dynamokv.runtime.commits.snapshots import Snapshots
 from dynamokv.runtime.process.key_files import ProcessKeys
 from dynamokv.runtime.process.loop import BeforeClose, Hooks, Runtime, log
-from dynamokv.runtime.read_table.files import MemberCopyTable
+from dynamokv.runtime.read_table.files import MemberReadTable
 from dynamokv.runtime.waiting.line import WaitingLine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.util import real_time
@@ -79,7 +79,7 @@ class MemberRuntime(Runtime):
         keys: ProcessKeys | None,
         committer: Committer,
         read_pool: ReadPool,
-        member_table: MemberCopyTable,
+        member_table: MemberReadTable,
         describe: Callable[[MemberRuntime], bytes],
         make_observer: Callable[[MemberRuntime], CallObserver],
         make_stop: Callable[[MemberRuntime], StopPolicy | None],

@@ -44,7 +44,7 @@ log = get_logger("dynamokv.runtime")
 STAMP: Final = "RUN.stamp"
 
 
-class MemberCopyTable:
+class MemberReadTable:
     """The read table of one run of a member, and the files through which workers map it.
 
     Attributes:
@@ -108,7 +108,7 @@ class MemberCopyTable:
     __del__ = _close_files
 
 
-_tables: Final[WeakSet[MemberCopyTable]] = WeakSet()
+_tables: Final[WeakSet[MemberReadTable]] = WeakSet()
 
 
 @forks.in_child

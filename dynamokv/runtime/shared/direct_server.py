@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from dynamokv.errors import StorageError
-from dynamokv.runtime.read_table.files import MemberCopyTable
+from dynamokv.runtime.read_table.files import MemberReadTable
 from dynamokv.runtime.shared.unix_stream import REQUESTS, UnixStream, can_spare
-from dynamokv.storage.files import PRIVATE, owner_of, pass_on
+from dynamokv.storage.files import PRIVATE, give_to_directory_owner, owner_of
 from dynamokv.transport.links import local_sockets
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
@@ -58,7 +58,7 @@ class DirectServer:
         path: Path,
         greeting: m.Identified,
         serve: Callable[[Any, Callable[[Any], None]], None],
-        copies: MemberCopyTable | None = None,
+        copies: MemberReadTable | None = None,
     ) -> None:
         self._copies = copies
         self._loop = loop
@@ -181,7 +181,7 @@ def listen_privately(path: Path) -> socket.socket:
         path.unlink(missing_ok=True)  # left by a process that was killed
         listener.bind(str(path))
         path.chmod(PRIVATE)
-        pass_on(path)  # If this is root, the owner of the directory gets the socket.
+        give_to_directory_owner(path)
         listener.listen()
     except OSError as error:
         listener.close()

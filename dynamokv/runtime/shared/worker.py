@@ -47,7 +47,7 @@ from dynamokv.runtime.shared.settings import differences, is_fixed, refuse_lower
 from dynamokv.runtime.shared.table_link import TableLink
 from dynamokv.runtime.shared.unix_stream import REQUESTS
 from dynamokv.runtime.shutdown import hand_over
-from dynamokv.runtime.startup.client import client_state
+from dynamokv.runtime.startup.client import worker_state
 from dynamokv.runtime.startup.member import compare
 from dynamokv.runtime.system import forked
 from dynamokv.runtime.threads.blocking_jobs import in_thread
@@ -485,7 +485,7 @@ async def open_shared(config: NodeConfig, timeout: float, hooks: Hooks = NO_HOOK
             with suppress(DataDirLocked):
                 await host.run_if_free()
             core = WorkerNode(
-                client_state(config), f"{links.LOCAL}{directory.socket}", host.wake, host.why_absent
+                worker_state(config), f"{links.LOCAL}{directory.socket}", host.wake, host.why_absent
             )
             transport = ZeroMQTransport(loop)
             forked.watch(transport)  # forked children drop its sockets

@@ -65,7 +65,7 @@ def client_core(
     return ClientNode(ProcessState(settings, clock, rng), table)
 
 
-def client_state(config: ClientConfig | NodeConfig) -> ProcessState:
+def worker_state(config: ClientConfig | NodeConfig) -> ProcessState:
     """The state of a worker's protocol core. It has no seeds, because a worker talks only to the
     member that its host shares."""
     return ProcessState(core_settings(config, seeds=()), SystemClock(), SystemRng())

@@ -43,7 +43,7 @@ from dynamokv.runtime.process.key_files import open_keys
 from dynamokv.runtime.process.loop import NO_HOOKS, Hooks
 from dynamokv.runtime.process.member import MemberRuntime
 from dynamokv.runtime.process.rate_limits import apply_limits
-from dynamokv.runtime.read_table.files import MemberCopyTable
+from dynamokv.runtime.read_table.files import MemberReadTable
 from dynamokv.runtime.reports import metrics
 from dynamokv.runtime.reports.status import why_alone
 from dynamokv.runtime.shutdown.leaving import MemberStop, unshared_stop
@@ -200,7 +200,7 @@ async def _build_member(
     keys = await open_keys(config)
     budget = memory_budget(config)
     engine = await _open_store(config, in_memory=in_memory)
-    read_table = MemberCopyTable()  # the values that can be read on this host without a request
+    read_table = MemberReadTable()  # the values that can be read on this host without a request
     cold_reads = ColdReadSetup(engine, budget.read_threads)
     try:
         known = await in_thread("dynamokv-open", partial(cold_reads.load, rng))

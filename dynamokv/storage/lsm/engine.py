@@ -49,7 +49,7 @@ from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, job_by
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
 from dynamokv.storage.lsm.file_names import FileType, file_name
-from dynamokv.storage.lsm.framing import RECORD_BYTES
+from dynamokv.storage.lsm.framing import RECORD_HEADER_BYTES
 from dynamokv.storage.lsm.manifest.manifest import LENT_BYTES, MANIFEST_BYTES_MAX, Manifest
 from dynamokv.storage.lsm.opening import Opening
 from dynamokv.storage.lsm.options import LSMOptions, scaled
@@ -656,7 +656,7 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
         + counters["merge_bytes"]
     )
     # Bytes of keys, values and their lengths, without the record headers of the log.
-    user_bytes = log.written_bytes - RECORD_BYTES * (log.sequence - engine.opened_at)
+    user_bytes = log.written_bytes - RECORD_HEADER_BYTES * (log.sequence - engine.opened_at)
     deepest = next((level for level in reversed(view.tree.levels) if level), ())
     filter_checks = sum(table.filter_checks for table in tables)
     filter_negatives = sum(table.filter_negatives for table in tables)

@@ -51,7 +51,7 @@ _U64 = Struct(">Q")
 _BODY = Struct(">IBQ")  # of a record, after its checksum: the payload's length, type, sequence
 
 HEADER_BYTES: Final = _HEADER.size + _U64.size
-RECORD_BYTES: Final = _U64.size + _BODY.size
+RECORD_HEADER_BYTES: Final = _U64.size + _BODY.size
 """Size of a record besides its payload."""
 
 _TYPE_OFFSET = _U64.size + 4  # in a record: after the checksum and the length
@@ -169,16 +169,16 @@ def scan(data: bytes, salt: bytes, lowest: int) -> Iterator[FramedRecord | Damag
 
 def _record_at(data: bytes, offset: int, seed: int) -> FramedRecord | None:
     start = offset + _U64.size
-    if offset + RECORD_BYTES > len(data):
+    if offset + RECORD_HEADER_BYTES > len(data):
         return None
     length, type, sequence = _BODY.unpack_from(data, start)
-    end = offset + RECORD_BYTES + length
+    end = offset + RECORD_HEADER_BYTES + length
     if end > len(data) or length > PAYLOAD_BYTES_MAX or type not in _TYPES:
         return None
     (checksum,) = _U64.unpack_from(data, offset)
     if checksum != xxh3_64_intdigest(memoryview(data)[start:end], seed):
         return None
-    return FramedRecord(offset, end, type, sequence, data[offset + RECORD_BYTES : end])
+    return FramedRecord(offset, end, type, sequence, data[offset + RECORD_HEADER_BYTES : end])
 
 
 def _search(
@@ -197,10 +197,10 @@ def _search(
     match = likely.search(data, start + _TYPE_OFFSET)
     while match and spent <= budget:
         offset = match.start() - _TYPE_OFFSET
-        spent += RECORD_BYTES
-        if offset + RECORD_BYTES <= len(data):
+        spent += RECORD_HEADER_BYTES
+        if offset + RECORD_HEADER_BYTES <= len(data):
             length, _, sequence = _BODY.unpack_from(data, offset + _U64.size)
-            if sequence >= lowest and offset + RECORD_BYTES + length <= len(data):
+            if sequence >= lowest and offset + RECORD_HEADER_BYTES + length <= len(data):
                 record = _record_at(data, offset, seed)
                 if record is not None:
                     return record, spent

@@ -148,7 +148,7 @@ def test_a_lease_holder_lists_alone_only_while_its_copy_is_current(obstacle):
     lone.compare()
     assert reply(ask(hold(lone, "a"))) == RangeListed(1, [b"a"], b"", [])
     if obstacle == "missed write":
-        lone.state.leases.copies.drop_others([lone.state.ring.locate(PREFIX + b"b")[0]], [7])
+        lone.state.leases.copies.drop_differing([lone.state.ring.locate(PREFIX + b"b")[0]], [7])
     elif obstacle == "ended lease":
         lone.wait(2 * TERM)
     elif obstacle == "damage":

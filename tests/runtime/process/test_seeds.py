@@ -16,7 +16,7 @@ from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.runtime.process import seeds
 from dynamokv.runtime.process.seeds import SeedLookUps, processes
-from dynamokv.runtime.startup.client import client_state
+from dynamokv.runtime.startup.client import worker_state
 from dynamokv.runtime.threads.timers import Background
 from dynamokv.transport.host_names import HostNames
 from tests.waiting import until_async
@@ -143,4 +143,4 @@ def test_losing_the_last_member_ends_the_long_pause_between_look_ups(node_id: by
 
 
 def test_a_worker_leaves_the_look_ups_to_its_member() -> None:
-    assert not client_state(dynamokv.NodeConfig(seeds=("service.test:1",))).seeds
+    assert not worker_state(dynamokv.NodeConfig(seeds=("service.test:1",))).seeds

@@ -335,7 +335,7 @@ def test_a_run_that_finds_no_stamp_after_a_kill_waits_for_the_longest_term(tmp_p
         waits.append(seconds)
 
     async def run(**options):
-        table = files.MemberCopyTable()
+        table = files.MemberReadTable()
         await table.open(
             dynamokv.NodeConfig(shared=True, data_dir=tmp_path, read_lease=0), 1 << 20, **options
         )

@@ -227,7 +227,7 @@ STALE_READS = (
     Mutant(
         "a drop trusts a staged write",
         Edit(
-            _LEASES + "holder.leased_records:LeasedCopies.drop_others",
+            _LEASES + "holder.leased_records:LeasedCopies.drop_differing",
             "self.durable(key, head=True)",
             "self._reader.newest_head(key)",
         ),

@@ -143,7 +143,7 @@ class RingConnection(Access):
         self.hint = hint
         self._again = again
         self._rejoining: asyncio.Task[None] | None = None
-        self._origin = forks.origin()  # its ``is_parent`` becomes true in a forked child
+        self._origin = forks.origin()
         self._runtime: Runtime | None = None
         self._scheduler: LoopScheduler | None = None
         self._opening: asyncio.Lock | None = None  # held while a runtime is being opened
@@ -167,7 +167,7 @@ class RingConnection(Access):
         closed or had not begun to open at the fork. A child may open such a new connection
         itself."""
         life = self.lifecycle.life
-        is_inherited = self._origin.is_parent and life not in (Life.NEW, Life.CLOSED)
+        is_inherited = self._origin.is_known_inherited and life not in (Life.NEW, Life.CLOSED)
         return Life.INHERITED if is_inherited else life
 
     @property
@@ -184,7 +184,7 @@ class RingConnection(Access):
         """The runtime. Raises ``ForkedError`` or ``ClosedError`` if it cannot be used, and
         ``Unavailable`` during a background join."""
         runtime = self._runtime  # read once, because the loop's thread may close it
-        if runtime is not None and not self._origin.is_parent:
+        if runtime is not None and not self._origin.is_known_inherited:
             return runtime
         if self.life is Life.INHERITED:
             raise ForkedError(
@@ -221,7 +221,7 @@ class RingConnection(Access):
         runtime = self._runtime
         if (
             runtime is None
-            or self._origin.is_parent
+            or self._origin.is_known_inherited
             or not (self.thread or for_view or runtime.calls.runs_here())
         ):
             _ = self.running() if self.thread or for_view else self.here()  # raises the reason
@@ -309,8 +309,7 @@ class RingConnection(Access):
         connection is closed meanwhile."""
         if self.lifecycle.life is Life.CLOSED or self._runtime is not None:
             return self.running()
-        # A forked child needs its own lock. ``is_inherited`` is ``is_parent``, plus a check of the
-        # process id.
+        # A forked child needs its own lock.
         if self._opening is None or self._origin.is_inherited:
             self._opening, self._origin = asyncio.Lock(), forks.origin()
         async with self._opening:
@@ -450,7 +449,7 @@ class RingConnection(Access):
         """The record in this process's own replica, or ``b""`` if the key has none. None if this
         process does not own the key, or cannot read it."""
         runtime = self._runtime
-        if runtime is None or self._origin.is_parent:
+        if runtime is None or self._origin.is_known_inherited:
             runtime = self.running()
         # If one round of the event loop lasts long, the calls in it handle the network messages and
         # timers that are due, so that the member stays responsive. ``serve_at`` is the time at
@@ -470,7 +469,7 @@ class RingConnection(Access):
         """The record of a key, if a read lease guarantees that it is current. None if the caller
         has to make a request. For ``serve_at``, see ``read_here``."""
         runtime = self._runtime
-        if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
+        if runtime is None or (table := runtime.table) is None or self._origin.is_known_inherited:
             return None
         if not (self.thread or runtime.calls.runs_here()):
             return None  # the request that follows raises for a task of the wrong loop
@@ -528,7 +527,7 @@ class RingConnection(Access):
     def copy_for_view(self, name: bytes) -> bytes | None:
         """``copy_of`` for the callers of a view, which may be tasks or greenlets."""
         runtime = self._runtime
-        if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
+        if runtime is None or (table := runtime.table) is None or self._origin.is_known_inherited:
             return None
         self._hits = hits = (self._hits + 1) % HITS_IN_A_ROW
         began = monotonic()
@@ -543,7 +542,7 @@ class RingConnection(Access):
         """Run requests concurrently, and block this thread until all are answered."""
         runtime = self._runtime
         loop = self.thread or self.loop
-        if runtime is None or self._origin.is_parent:
+        if runtime is None or self._origin.is_known_inherited:
             # If the handle is closed, the error says whether an earlier attempt of these requests
             # may have been applied.
             runtime = before_sending(messages, self.running)
@@ -554,7 +553,7 @@ class RingConnection(Access):
     def requests(self, messages: list[Any]) -> Coroutine[Any, Any, list[Any]]:
         """Run requests concurrently, for a task of the runtime's own loop."""
         runtime = self._runtime
-        if runtime is None or self._origin.is_parent or not runtime.calls.runs_here():
+        if runtime is None or self._origin.is_known_inherited or not runtime.calls.runs_here():
             runtime = before_sending(messages, self.here)
         return suspend_task(runtime, messages, None)
 
@@ -568,7 +567,7 @@ class RingConnection(Access):
         """Whether it is open, and its event loop runs on another thread. This takes no system call,
         so it is quick enough for a hit of a local copy."""
         runtime = self._runtime
-        if runtime is None or self._origin.is_parent:
+        if runtime is None or self._origin.is_known_inherited:
             return False
         return runtime.loop.is_running() and not runtime.calls.runs_here()
 
@@ -645,7 +644,9 @@ the application has dropped: a process may run a member and nothing else."""
 def _end_started() -> None:
     for connection in list(_started):
         # An opening ``persists`` if the ring needs its member: see ``OPEN_SECONDS``.
-        is_opening = connection.lifecycle.is_waited_for and not connection._origin.is_parent
+        is_opening = (
+            connection.lifecycle.is_waited_for and not connection._origin.is_known_inherited
+        )
         if is_opening and connection.lifecycle.persists and is_web_server():
             with contextlib.suppress(DynamoKVError):
                 left = connection.lifecycle.made_at + OPEN_SECONDS - monotonic()

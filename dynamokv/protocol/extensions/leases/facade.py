@@ -89,7 +89,7 @@ class Leases:
         if not self._state.ring.is_owner_of(partition_of(key)):
             self.copies.distrust_borrowed(key[ROW_PREFIX_BYTES:])
         elif self.leased:
-            self.copies.drop_others([key], [digest(record)])  # unless it is this record
+            self.copies.drop_differing([key], [digest(record)])  # unless it is this record
 
     def on_loss(self) -> None:
         """The store has lost writes, so none of its records is a copy."""

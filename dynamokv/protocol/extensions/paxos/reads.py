@@ -29,7 +29,9 @@ from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.atomic import ALONE, AtomicBatch, decode_outcome, encode_outcome
 
 
-def may_be_decided(state: ExtendedState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:
+def confirmable_copy(
+    state: ExtendedState, key: bytes
+) -> tuple[bytes, bytes, Register | None] | None:
     """Return this member's promised ballot for a key, its record, and the register (the value with
     its ballot) in that record, all as they are on disk.
 
@@ -59,7 +61,7 @@ class AtomicReadsOp(AtomicBatchOp):
 
     def _restore(self, keys: list[bytes], sent: Any, own: Any) -> None:
         """Continue a single read whose question the fast path has sent. The base class calls this
-        in place of ``start``. ``own`` is what ``may_be_decided`` has returned."""
+        in place of ``start``. ``own`` is what ``confirmable_copy`` has returned."""
         self.keys = keys
         [key] = keys
         self.ballots[key], self.records[key], self.registers[key] = own
@@ -69,7 +71,7 @@ class AtomicReadsOp(AtomicBatchOp):
         for key in dict.fromkeys(self.keys):
             if self._cut_before(state, key):
                 break  # The answer is full, so the reads from this key on were dropped.
-            if found := may_be_decided(state, key):
+            if found := confirmable_copy(state, key):
                 self.ballots[key], self.records[key], self.registers[key] = found
                 self.stored_bytes += len(self.records[key])
         # If no key can be read here, there is nothing to confirm, and all outcomes are ``ALONE``.

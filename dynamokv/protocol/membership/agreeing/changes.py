@@ -93,7 +93,7 @@ from dynamokv.ring.record import (
     ids_in_state,
 )
 from dynamokv.ring.record_codec import encode
-from dynamokv.ring.record_plan import due_regions, stepped_aside, voters_of
+from dynamokv.ring.record_plan import due_regions, eligible_voters, stepped_aside
 from dynamokv.ring.regions import Owners, is_cut_off
 from dynamokv.ring.replanning import Presence
 from dynamokv.types import Consistency, NodeId, replicas_needed
@@ -574,7 +574,7 @@ class Changes:
         gone = [m for m in after.members if m.state is not MemberState.UP and m.node_id not in used]
         leaving = {member.node_id for member in gone}
         if leaving.intersection(after.voters):
-            if not self.state.peers.up.intersection(voters_of(after)) - leaving:
+            if not self.state.peers.up.intersection(eligible_voters(after)) - leaving:
                 # The leaving voters stay until a member that can replace them is up, and so can
                 # learn that it has become a voter.
                 return
@@ -588,8 +588,7 @@ class Changes:
         voters if the ring could have more."""
         up = self.state.peers.up
         kept = {it for it in after.voters if not self._is_silent(it, limits.VOTER_SECONDS, now)}
-        # ``voters_of`` lists the members that may vote, and ``choose_voters`` picks among them.
-        able = {it for it in voters_of(after) if it in up or it in kept}
+        able = {it for it in eligible_voters(after) if it in up or it in kept}
         # If the voters change anyway, choose only members that are up.
         if able & up and choose_voters(after, able) != after.voters:
             able &= up
@@ -640,7 +639,7 @@ def voting_without(peers: Peers, record: RingRecord, gone: Iterable[NodeId]) -> 
     """The step that chooses voters without the members in ``gone``. It prefers members that are up
     and can write.
     """
-    able = set(voters_of(record)).difference(gone)
+    able = set(eligible_voters(record)).difference(gone)
     reached = (able & peers.up) or able
     working = (reached - peers.full) or reached
     return lambda record: record.with_voters(working)

@@ -69,7 +69,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
 from dynamokv.ring.record import RECOVERY_BITS, MemberState, RingRecord, addresses_of, named
 from dynamokv.ring.record_codec import decode, encode
-from dynamokv.ring.record_plan import voters_of
+from dynamokv.ring.record_plan import eligible_voters
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
@@ -244,8 +244,7 @@ def _record_without(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
     """The next record, without these members. A partition that is at risk goes on with its
     remaining owners.
     """
-    # ``voters_of`` lists the members that may vote, and ``with_voters`` picks among them.
-    after = record.with_voters(set(voters_of(record)) - lost)
+    after = record.with_voters(set(eligible_voters(record)) - lost)
     members = [
         replace(member, state=MemberState.LOST) if member.node_id in lost else member
         for member in after.members
@@ -445,7 +444,7 @@ class Recovery:
         at_risk = partitions_at_risk(newest, without=attempt.lost | lost_members(newest))
         if at_risk and not attempt.accept_loss:
             return self._end(attempt, too_few(at_risk))
-        able = set(voters_of(newest)) - attempt.lost
+        able = set(eligible_voters(newest)) - attempt.lost
         if not able:
             text = "cannot recover the ring, because no remaining member can vote: found a new ring"
             return self._end(attempt, text)

@@ -250,7 +250,7 @@ class FailureDetector:
         """End of every step: probe new suspects, update verdicts, and return the messages to
         send."""
         member_table = self.member_table
-        for id in member_table.take_to_check():
+        for id in member_table.take_newly_accused():
             self._probe_extra(id, now)
         for id in member_table.judge(now):
             self._changed[id] = None

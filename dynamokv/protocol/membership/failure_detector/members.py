@@ -379,7 +379,7 @@ class MemberTable:
         self.needs_verdict.clear()
         return [peer.update.id for peer in touched if peer.judge(now, self.address_of)]
 
-    def take_to_check(self) -> list[NodeId]:
+    def take_newly_accused(self) -> list[NodeId]:
         """The members that were newly suspected or declared down since the last call. The detector
         gives each an extra probe."""
         found = self._newly_accused

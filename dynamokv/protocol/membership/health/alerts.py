@@ -20,7 +20,7 @@ from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.health.regions import region_healths, region_title, why_cut_off
 from dynamokv.protocol.membership.leaving.lost_owners import partitions_at_risk
 from dynamokv.ring.record import MemberState, RingRecord, ids_in_state, undecidable
-from dynamokv.ring.record_plan import voters_of
+from dynamokv.ring.record_plan import eligible_voters
 from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency, NodeId
 
@@ -115,9 +115,8 @@ def lacks_copies(state: NodeState) -> bool:
     # Hosts leave when they exit, and find each other by one name.
     is_elastic = settings.leave_on_exit and len(settings.seeds) == 1
     expected = settings.expect_members or (record.safe_n if is_elastic else 1)
-    # ``replicas`` is the fewest owners that a partition has in a region now. ``voters_of`` lists
-    # all members that may vote, and not only the present voters.
-    return record.replicas < max(expected, len(settings.seeds), len(voters_of(record)))
+    # ``replicas`` is the fewest owners that a partition has in a region now.
+    return record.replicas < max(expected, len(settings.seeds), len(eligible_voters(record)))
 
 
 def why_unavailable(state: NodeState) -> str:

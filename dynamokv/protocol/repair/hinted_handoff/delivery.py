@@ -52,7 +52,7 @@ from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
 from dynamokv.ring.preference_list import fallback_order
 from dynamokv.ring.record import MemberState
-from dynamokv.ring.record_plan import voters_of
+from dynamokv.ring.record_plan import eligible_voters
 from dynamokv.types import NodeId
 from dynamokv.util.backoff import Backoff
 from dynamokv.wire import messages as m
@@ -228,7 +228,7 @@ def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
         # Only members that may vote on changes of the ring can keep the hints. A member may not
         # vote if it has no data directory while other members have one, or if its region stores no
         # data. ``peers.full`` are those whose disks refuse writes.
-        able = set(voters_of(ring.record)) - state.peers.full - {target}
+        able = set(eligible_voters(ring.record)) - state.peers.full - {target}
         staying = [it.node_id for it in ring.record.members if it.state is MemberState.UP]
         members += sorted([it for it in staying if it in able], key=lambda it: it in ring.abroad)
     return [member for member in members if member in state.peers.up]

@@ -37,7 +37,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.incoming_partitions import IncomingPartitions
 from dynamokv.ring.cures import with_cure
 from dynamokv.ring.record import RingRecord
-from dynamokv.ring.record_plan import home_of, residents_of, stepped_aside
+from dynamokv.ring.record_plan import region_of_member, residents_of, stepped_aside
 from dynamokv.ring.room import MemberRoom, partition_bytes, reserve_of
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
@@ -150,7 +150,7 @@ class RoomGuard(Mechanism):
         if self._has_seen_topology:
             return [it for it in moving if it in self._owned]
         # Whether this member's region has exactly two members that can own data.
-        is_pair = len(residents_of(home_of(record, state.node_id))) == 2
+        is_pair = len(residents_of(region_of_member(record, state.node_id))) == 2
         return [it for it in moving if is_pair and state.ring.holds(it)]
 
     def upkeep(self, now: float) -> list[Effect]:

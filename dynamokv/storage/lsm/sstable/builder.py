@@ -35,7 +35,7 @@ from dynamokv.storage.lsm.sstable import bloom_filter, heads, parts
 from dynamokv.storage.lsm.sstable.block import ROW_BYTES, encode_block
 from dynamokv.storage.lsm.sstable.format import (
     HEADS_AT,
-    PIECE_BYTES,
+    PIECE_HEADER_BYTES,
     BlockIndex,
     Footer,
     PieceKind,
@@ -255,7 +255,7 @@ class TableBuilder:
             encoded = self._heads.encode(self._seed, self._offset + HEADS_AT, compression)
             properties = with_heads(properties, encoded)
         if max(len(whole_index), len(filter)) > parts.WHOLE_BYTES_MAX:
-            offset = self._offset + PIECE_BYTES + len(with_parts(properties, b""))
+            offset = self._offset + PIECE_HEADER_BYTES + len(with_parts(properties, b""))
             encoded = parts.encode_parts(self._seed, offset, index, filter, compression)
             properties = with_parts(properties, encoded)
         properties_offset = self._append_piece(PieceKind.PROPERTIES, properties, Compression.NONE)

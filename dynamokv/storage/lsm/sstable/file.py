@@ -37,7 +37,7 @@ from dynamokv.storage.lsm.sstable import bloom_filter
 from dynamokv.storage.lsm.sstable.format import (
     FOOTER_BYTES,
     PEEK_BYTES,
-    PIECE_BYTES,
+    PIECE_HEADER_BYTES,
     BlockIndex,
     Footer,
     PieceKind,
@@ -112,7 +112,7 @@ class TableFile:
             self.close()
             raise
         self._seed = salt_seed(self.salt)
-        self.filter_bytes = self._footer.properties - self._footer.filter - PIECE_BYTES
+        self.filter_bytes = self._footer.properties - self._footer.filter - PIECE_HEADER_BYTES
 
     def close(self) -> None:
         """Close the file. No thread may be reading it."""

@@ -57,17 +57,17 @@ _two_key_offsets = Struct(">II").unpack_from
 
 _CHECKSUM_BYTES: Final = _CHECKSUM.size
 
-PIECE_BYTES: Final = _PIECE_HEADER.size
+PIECE_HEADER_BYTES: Final = _PIECE_HEADER.size
 """Size of a piece besides its payload."""
 
-PEEK_BYTES: Final = PIECE_BYTES + 18
+PEEK_BYTES: Final = PIECE_HEADER_BYTES + 18
 """Enough bytes from the start of a piece to find its uncompressed size: the piece's own header, and
 the longest header of a zstd frame."""
 
 INDEX_ENTRY_BYTES: Final = 12
 """Size of an index entry besides its key."""
 
-HEADS_AT: Final = PIECE_BYTES + 12
+HEADS_AT: Final = PIECE_HEADER_BYTES + 12
 """Where the value of ``heads`` begins in the piece of the properties. The 12 bytes are CBOR: one
 for the map, six for the name, and five that begin the byte string."""
 
@@ -105,7 +105,7 @@ def decode_piece(data: bytes, seed: int, offset: int, kind: int) -> bytes:
     Raises:
         CorruptionError: the checksum, the kind or the codec is wrong.
     """
-    if len(data) < PIECE_BYTES:
+    if len(data) < PIECE_HEADER_BYTES:
         raise CorruptionError(f"truncated SSTable section: only {len(data)} bytes")
     checksum, _, found_kind, codec = _PIECE_HEADER.unpack_from(data)
     # Copying a few KiB costs less than creating memoryviews.
@@ -113,13 +113,15 @@ def decode_piece(data: bytes, seed: int, offset: int, kind: int) -> bytes:
         raise CorruptionError("checksum mismatch in SSTable section")
     if found_kind != kind:
         raise CorruptionError(f"unexpected section type {found_kind} in SSTable")
-    return data[PIECE_BYTES:] if codec == _RAW else decompress(data[PIECE_BYTES:], codec)
+    return (
+        data[PIECE_HEADER_BYTES:] if codec == _RAW else decompress(data[PIECE_HEADER_BYTES:], codec)
+    )
 
 
 def piece_bytes(head: bytes) -> int:
-    """The size of a whole piece, from its first ``PIECE_BYTES`` bytes. Not verified."""
+    """The size of a whole piece, from its first ``PIECE_HEADER_BYTES`` bytes. Not verified."""
     (length,) = _U32.unpack_from(head, _CHECKSUM.size)
-    return PIECE_BYTES + int(length)
+    return PIECE_HEADER_BYTES + int(length)
 
 
 def payload_bytes(head: bytes) -> int:
@@ -128,7 +130,9 @@ def payload_bytes(head: bytes) -> int:
     with suppress(StructError, ZstdError):
         _, length, _, codec = _PIECE_HEADER.unpack_from(head)
         return (
-            max(frame_content_size(head[PIECE_BYTES:]), 0) if codec == Codec.ZSTD else int(length)
+            max(frame_content_size(head[PIECE_HEADER_BYTES:]), 0)
+            if codec == Codec.ZSTD
+            else int(length)
         )
     return 0
 

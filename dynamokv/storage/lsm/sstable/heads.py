@@ -30,7 +30,7 @@ from dynamokv.storage.lsm.options import Compression
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.sstable.format import (
     HEADS_AT,
-    PIECE_BYTES,
+    PIECE_HEADER_BYTES,
     BlockIndex,
     PieceKind,
     encode_index,
@@ -56,7 +56,7 @@ take 13 MB. Only a table of over 128 MiB can reach this limit."""
 _ENTRY: Final = Struct(f">Q{ROW_HEAD_BYTES}s")
 _OFFSET: Final = Struct(">Q")
 _LAYOUT: Final = Struct(">4Q")
-_LAYOUT_BYTES: Final = PIECE_BYTES + _LAYOUT.size
+_LAYOUT_BYTES: Final = PIECE_HEADER_BYTES + _LAYOUT.size
 
 
 class HeadLayout(NamedTuple):

@@ -38,7 +38,7 @@ from dynamokv.storage.lsm.options import Compression
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.sstable.format import (
     FOOTER_BYTES,
-    PIECE_BYTES,
+    PIECE_HEADER_BYTES,
     BlockIndex,
     PieceKind,
     encode_index,
@@ -72,7 +72,7 @@ kernel's page cache. This one large read costs as much as a few random reads, an
 hundred."""
 
 _LAYOUT: Final = Struct(">QQ")
-_LAYOUT_BYTES: Final = PIECE_BYTES + _LAYOUT.size
+_LAYOUT_BYTES: Final = PIECE_HEADER_BYTES + _LAYOUT.size
 _CHECKSUM_BYTES: Final = 8
 _WORD_BYTES: Final = 8
 _ENDS_WITH_LAST_KEY: Final = (PieceKind.INDEX, PieceKind.TOP_INDEX)
@@ -244,7 +244,7 @@ class TableParts:
         try:
             if layout:
                 number, at = divmod(at, PAGE_BYTES)
-                offset = footer.filter + PIECE_BYTES + number * PAGE_BYTES
+                offset = footer.filter + PIECE_HEADER_BYTES + number * PAGE_BYTES
                 page = self._cache.get(self._id | offset) or self._read_page(layout, number, offset)
             else:
                 page = self._piece(footer.filter, footer.properties, PieceKind.FILTER)

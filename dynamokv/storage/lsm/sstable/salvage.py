@@ -14,7 +14,12 @@ from dynamokv.ports import Row
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.sstable.block import decode_block
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
-from dynamokv.storage.lsm.sstable.format import PIECE_BYTES, BlockIndex, PieceKind, piece_bytes
+from dynamokv.storage.lsm.sstable.format import (
+    PIECE_HEADER_BYTES,
+    BlockIndex,
+    PieceKind,
+    piece_bytes,
+)
 from dynamokv.storage.lsm.tree import LostRange
 
 
@@ -65,8 +70,8 @@ def _walk(file: TableFile, reason: str) -> Iterator[list[Row] | LostRange]:
 def _size_at(file: TableFile, offset: int) -> int:
     """Size of the piece at this offset, from its own length field; 0 if that is invalid."""
     try:
-        head = file.read_at(offset, PIECE_BYTES)  # only the piece's header
+        head = file.read_at(offset, PIECE_HEADER_BYTES)  # only the piece's header
     except TableDamaged:
         return 0
-    size = piece_bytes(head) if len(head) == PIECE_BYTES else 0
+    size = piece_bytes(head) if len(head) == PIECE_HEADER_BYTES else 0
     return size if offset + size <= file.size_bytes else 0

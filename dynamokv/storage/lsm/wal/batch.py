@@ -23,7 +23,7 @@ from xxhash import xxh3_64, xxh3_64_intdigest
 from dynamokv.errors import CorruptionError, UsageError
 from dynamokv.limits import KiB
 from dynamokv.ports import Row
-from dynamokv.storage.lsm.framing import PAYLOAD_BYTES_MAX, RECORD_BYTES, RecordType
+from dynamokv.storage.lsm.framing import PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordType
 
 KEY_BYTES_MAX: Final = 0xFFFF
 """Limit of the two-byte length field. Keys of the ring have at most about 1 KiB."""
@@ -118,9 +118,8 @@ ROW_AT: Final = HEAD.size - 8
 COPIED_BYTES_MAX: Final = 32 * KiB
 """Up to this size, copying a value for its checksum is faster than hashing it separately."""
 
-FIXED: Final = HEAD.size - RECORD_BYTES
-"""Size of a batch of one row, without its key and value. ``RECORD_BYTES`` is the size of a record's
-header, from the checksum to the sequence."""
+FIXED: Final = HEAD.size - RECORD_HEADER_BYTES
+"""Size of a batch of one row, without its key and value."""
 
 _COVERED = Struct(">IBQIHI")  # the fields of ``HEAD`` that the checksum covers
 _CHECKSUM = Struct(">Q")

@@ -7,7 +7,7 @@ A record has these fields. ``HEAD`` unpacks the first seven, and the checksum co
 others::
 
     checksum length type sequence | count key_bytes value_bytes key value [further rows]
-    <------- RECORD_BYTES ------->  <------------------- length ----------------------->
+    <------- RECORD_HEADER_BYTES ------->  <------------------- length ----------------------->
 
 The log is read in pieces. The whole log is as large as its memtable, and holding all of it beside
 the rows would double the memory of a flush.
@@ -25,7 +25,7 @@ from dynamokv.limits import MiB
 from dynamokv.ports import ReadFile
 from dynamokv.storage.lsm.framing import (
     HEADER_BYTES,
-    RECORD_BYTES,
+    RECORD_HEADER_BYTES,
     FileKind,
     RecordType,
     decode_header,
@@ -103,7 +103,7 @@ class _Replayer:
             checksum, length, type, found_sequence, count, key_bytes, value_bytes = unpack(
                 data, offset
             )
-            end = offset + RECORD_BYTES + length
+            end = offset + RECORD_HEADER_BYTES + length
             if end > size:
                 break
             body = data[offset + 8 : end]  # skips the 8 bytes of the checksum
@@ -118,7 +118,7 @@ class _Replayer:
                 value_at = ROW_AT + key_bytes
                 rows[body[ROW_AT:value_at]] = body[value_at:]
             else:
-                rows.update(decode_batch(body[RECORD_BYTES - 8 :]))
+                rows.update(decode_batch(body[RECORD_HEADER_BYTES - 8 :]))
             offset = end
             sequence += 1
         self.sequence = sequence
@@ -129,22 +129,22 @@ class _Replayer:
         unpack."""
         checksum, length, type, found_sequence, *_ = HEAD.unpack_from(data + bytes(HEAD.size))
         sound = (
-            len(data) == RECORD_BYTES + length
+            len(data) == RECORD_HEADER_BYTES + length
             and type == _BATCH
             and found_sequence == self.sequence
         )
         if not sound or checksum != xxh3_64_intdigest(data[8:], self._seed):
             raise CorruptionError("the write-ahead log ends with an incomplete record")
-        self._rows.update(decode_batch(data[RECORD_BYTES:]))
+        self._rows.update(decode_batch(data[RECORD_HEADER_BYTES:]))
         self.sequence += 1
         return len(data)
 
     def apply_long_record(self, file: ReadFile, at: int, head: bytes) -> None:
         """Apply the record at this offset, which begins with ``head``."""
         checksum, length, type, found_sequence, *_ = HEAD.unpack_from(head)
-        digest = xxh3_64(head[8:RECORD_BYTES], self._seed)
+        digest = xxh3_64(head[8:RECORD_HEADER_BYTES], self._seed)
         damaged = f"batch {self.sequence} of the write-ahead log is damaged"
-        at += RECORD_BYTES
+        at += RECORD_HEADER_BYTES
         end = at + length
         piece = BytesIO()  # read from the file, but not yet decoded
 
@@ -173,4 +173,4 @@ class _Replayer:
         if len(data) < HEAD.size:
             raise CorruptionError(f"batch {self.sequence} of the write-ahead log is truncated")
         _, length, *_ = HEAD.unpack_from(data)
-        return RECORD_BYTES + int(length)
+        return RECORD_HEADER_BYTES + int(length)

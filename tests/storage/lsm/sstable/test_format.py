@@ -17,7 +17,7 @@ from dynamokv.storage.lsm.options import Compression
 from dynamokv.storage.lsm.sstable.compression import Codec, compress, decompress
 from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.storage.lsm.sstable.format import (
-    PIECE_BYTES,
+    PIECE_HEADER_BYTES,
     BlockIndex,
     PieceKind,
     Properties,
@@ -74,7 +74,7 @@ def test_the_packed_one_is_packed() -> None:
         meta_of(GOLDEN / "table-zstd-v1.bin", PACKED_ROWS),
     )
     offsets = file.read_index().offsets
-    codecs = [file.read_at(offset, PIECE_BYTES)[-1] for offset in offsets[:-1]]
+    codecs = [file.read_at(offset, PIECE_HEADER_BYTES)[-1] for offset in offsets[:-1]]
     assert codecs == [Codec.ZSTD] * len(codecs)
     file.close()
 

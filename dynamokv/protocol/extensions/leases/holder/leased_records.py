@@ -19,7 +19,7 @@ For example, an atomic key is in the table, and is then written:
    ``settle_ended``. Either way, the key returns to the table.
 
 Suppose instead that the write does not reach this holder. Its coordinator then sends the record's
-digest before it answers (``drop_others``). The key counts as *missed* until a quorum read
+digest before it answers (``drop_differing``). The key counts as *missed* until a quorum read
 (``after_read``) or a comparison of Merkle trees shows that the holder has caught up.
 
 Rules:
@@ -306,7 +306,7 @@ class LeasedCopies:
         if len(settled.was_cached) > WAS_CACHED_MAX:
             settled.was_cached.clear()
 
-    def drop_others(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
+    def drop_differing(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
         """Drop the copy of each key whose stored record does not have the given digest. Such a key
         counts as missed, because a write of it may be answered although this holder lacks it."""
         if not self.partitions:

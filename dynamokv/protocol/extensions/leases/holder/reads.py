@@ -164,7 +164,7 @@ class LocalReads:
         # A message without keys is for all copies.
         if message.keys:
             # A copy stays if this member has stored the very record that the digest names.
-            self._copies.drop_others(message.keys, message.record_digests)
+            self._copies.drop_differing(message.keys, message.record_digests)
         else:
             self._copies.clear()
         # Dropping a lent copy has begun its recall. Answer only when that has ended.
