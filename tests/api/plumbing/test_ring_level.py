@@ -7,6 +7,7 @@ import pytest
 import dynamokv
 from dynamokv.cli.commands import main
 from dynamokv.testing import Ring
+from dynamokv.testing.simulation.machine import Machine
 from tests.support.upgraded import founded_earlier
 
 pytestmark = pytest.mark.slow
@@ -93,3 +94,19 @@ def test_the_command_finishes_an_upgrade_and_may_be_repeated(capsys):
             assert main(["finish-upgrade", kv.address]) == 0
             assert dynamokv.__version__ in capsys.readouterr().out
             assert not kv.status()["rollback"]["open"]
+
+
+@pytest.mark.parametrize("caller", [0, 1, 2, "client"])
+def test_a_finished_upgrade_survives_a_power_cut_of_all_hosts(caller, monkeypatch):
+    """The call returned while only the votes for the new level were on a disk. After the restart,
+    ``status`` said that the ring could still go back."""
+    monkeypatch.setattr("dynamokv.testing.ring.COMMIT_NS", (200_000_000, 200_000_000, 1))
+    monkeypatch.setattr(Machine, "interrupt", lambda machine, write: None)  # none reaches the disk
+    with founded_earlier(), Ring(3, partitions=4) as ring:
+        kv = ring.client() if caller == "client" else ring[caller]
+        assert kv.finish_upgrade(timeout=10)
+        for member in ring:
+            ring.crash(member)
+        ring.heal()
+        ring.advance(5)
+        assert not any(it.status()["rollback"]["open"] for it in ring)
