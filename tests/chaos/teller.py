@@ -73,7 +73,7 @@ class Teller(Worker):
         self.say({"acked": [id, outcome]})
 
     def _audit(self, tx):
-        found = tx[self._accounts].batch_get(ACCOUNTS)
+        found = tx[self._accounts].batch_get(ACCOUNTS, partial=True)
         found.raise_for_errors()
         return sum(it["balance"] for it in found.values())
 
