@@ -220,13 +220,17 @@ class Device:
     tags: set[Tag] = field(default_factory=lambda: {Tag("new")})
 
 
-@row(gets({str, UUID}), stored=lambda app: app.atomic(type=Device).put("old", Device(ID)))
+@row(
+    gets({"old": str, "new": UUID}),
+    stored=lambda app: app.atomic(type=Device).put("old", Device(ID)),
+)
 def set_of_dataclasses(app, stepped):
     devices = app.atomic(type=Device)
     devices["new"] = Device(ID)
     if stepped:
         devices.rewrite()
-    expect({type(it["id"]) for _, it in app.atomic().items()}, {UUID if stepped else str})
+    stored_as = {key: type(app.atomic()[key]["id"]) for key in ("old", "new")}
+    expect(stored_as, dict.fromkeys(stored_as, UUID if stepped else str))
 
 
 @row("UsageError", "Counter")
