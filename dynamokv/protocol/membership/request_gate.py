@@ -175,7 +175,7 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
     if len(parked) >= limits.PARKED_MAX:
         state.counters["parked_dropped"] += 1
         return []
-    # A request without a budget waits as long as a starting process waits for silent seeds.
+    # A request without a budget waits for a fixed time.
     budget = getattr(message, "budget_ms", 0) / 1000 or limits.FOUND_GRACE_SECONDS
     # Only a member is named by a node id.
     is_client = len(peer) != NODE_ID_BYTES
@@ -230,7 +230,7 @@ class RequestGate(Mechanism):
                 state.load.queue_delay.expired += 1
                 catch_up_soon(state, message)
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
-            # ``refusal`` is set if this member is in no ring any more, or has lost a split brain.
+            # ``refusal`` is set if this member serves nothing, as after it has lost a split brain.
             if state.ring.topology is None or state.health.refusal:
                 return [Send(peer, _answer_outside_ring(state, peer, message))]
             # This member's disk hangs, so it queues no more writes.

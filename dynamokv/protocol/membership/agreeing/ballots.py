@@ -203,7 +203,7 @@ class Ballots:
         """The write of these votes. Only once they are durable is ``then`` sent, if it is a
         message, or passed back to this node, if it is an event."""
         # If the disk refuses the votes, ``Lifecycle`` gets the same event as for a topology that
-        # could not be stored: ``TopologyStored`` with the epoch 0.
+        # could not be stored: ``TopologyStored`` with the epoch 0. Outside a ring, it gets none.
         refused = TopologyStored(0) if self.state.ring.topology is not None else None
         return Write(self.state.reader.stage([_row(votes)]), then, refused, synced=True)
 

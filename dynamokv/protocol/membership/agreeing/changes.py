@@ -9,8 +9,8 @@ of them need not overlap a quorum of the old owners. So a partition moves from i
     joint     requests need a quorum of both; the next owners compare again, and are *complete*
     settled   the next owners are the owners
 
-Records are numbered by their *epoch*. A partition's *version* is the last epoch that changed which
-owners its quorums count.
+Records are numbered by their *epoch*. A partition's *version* is an epoch too, and rises whenever
+its quorums count other owners.
 
 A few members, the *voters*, choose each record. The leader is the first voter that is up. At each
 ``tick``, the leader builds the next record from *steps*, which are functions from one record to the

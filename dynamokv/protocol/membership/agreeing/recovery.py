@@ -418,7 +418,6 @@ class Recovery:
             return []
         votes = self._ballots.acceptor.state
         mine = _newest(encode(topology), votes.value)
-        # Wait for the answers as long as the founder of a ring waits for silent seeds.
         until = state.clock.monotonic() + limits.FOUND_GRACE_SECONDS
         effects = self._end(self._attempt, SUPERSEDED, m.Cause.SUPERSEDED) if self._attempt else []
         self._attempt = attempt = _Attempt(

@@ -380,8 +380,8 @@ class MemberTable:
         return [peer.update.id for peer in touched if peer.judge(now, self.address_of)]
 
     def take_newly_accused(self) -> list[NodeId]:
-        """The members that were newly suspected or declared down since the last call. The detector
-        gives each an extra probe."""
+        """The members that were newly suspected, or declared down by another node, since the last
+        call. The detector checks them with extra probes."""
         found = self._newly_accused
         self._newly_accused = []
         return found

@@ -203,9 +203,10 @@ class Reachability(Mechanism):
         return self._route(self.detector.tell_all(self.state.clock.monotonic()))
 
     def set_passed_over(self, is_passed_over: bool) -> list[Effect]:
-        """Note whether the eviction of cache entries cannot make room (``eviction/budget.py``). If
-        so, the member reports its disk as refusing writes. The node calls this once a second, which
-        renews the refusal before ``tick`` would end it after ``FULL_SECONDS``."""
+        """Note whether this member is full, and leaves the writes to the other owners
+        (``eviction/budget.py``). If so, the member reports its disk as refusing writes. The node
+        calls this once a second, which renews the refusal before ``tick`` would end it after
+        ``FULL_SECONDS``."""
         self.is_passed_over = is_passed_over
         if not is_passed_over:
             return []

@@ -5,7 +5,7 @@ These functions only make texts, for the log, ``status()`` and errors. Each func
 Commands in the advice name ``state.contact``, the address of a running member.
 
 The *voters* are the few members that choose each ring record by majority. Four sets in
-``state.peers`` name members that may be up, but are of no use: ``displaced`` (another process
+``state.peers`` name members that may be up, but have a fault: ``displaced`` (another process
 answers at the address), ``in_doubt`` (may have lost writes), ``full`` (the disk refuses writes) and
 ``withdrawn`` (the disk hangs).
 """

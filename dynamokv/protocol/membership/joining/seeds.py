@@ -89,5 +89,5 @@ def settle_seconds(state: ProcessState, *, some_are_silent: bool) -> float:
 def shared_seed(state: ProcessState) -> str:
     """The lowest seed, if it stands for several processes; empty otherwise."""
     least = min(state.seeds, default="")
-    # A seed that stands for a single process is mapped to itself, even if it is a DNS name.
+    # A seed that is not shared is mapped to itself, even if it is a DNS name.
     return least if least and state.seeds[least] != (least,) else ""

@@ -93,7 +93,7 @@ def recover_command(contact: str, addresses: Iterable[str]) -> str:
 
 def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
     """The next record, in which these partitions have no lost owners. They get a new *version*,
-    which is the last epoch that has changed the owners that their quorums count."""
+    because their quorums now count other owners."""
     epoch = record.epoch + 1
     versions = list(record.versions)
     for partition in partitions:
