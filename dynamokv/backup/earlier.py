@@ -84,8 +84,8 @@ class Earlier:
         self._list_name = ""
         self._list_content = b""
         last, manifest = self._last_of(ring)
-        # Collect the extents that ``find`` searches, newest backup first: all lists of the
-        # interrupted backups, and then what the last backup has of the changed partitions.
+        # Collect the extents that ``find`` searches, newest backup first: all lists of backups
+        # interrupted since the last one, and then what that has of the changed partitions.
         newer = [name for name in reversed(catalog.unfinished) if name > last]
         extents = self._whole_extents(
             [name for backup in newer for name in catalog.lists_of(backup)]

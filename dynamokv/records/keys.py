@@ -10,7 +10,7 @@ A *bucket* is a namespace of keys, and an *atomic* key is one that is written by
 
 A row key begins with its partition, so each partition is one contiguous key range in the store.
 Partition numbers from 0x8000 up hold no data. The highest of these numbers are prefixes for the
-node's own rows, which are never sent under these keys. The constants below explain each kind::
+node's own rows, which are never sent under these keys. The definitions below explain each kind::
 
     image    = 0xFFF9 | id of a snapshot, 8 bytes | row
     ballot   = 0xFFFA | partition u16

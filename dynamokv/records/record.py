@@ -17,8 +17,8 @@ writes of all actors. In the functions, ``held`` is the record in the store, and
 that is to be merged into it. ``ours`` and ``theirs`` are their contexts.
 
 The *head* of a record is all that comes before its values. A store that is asked for a head returns
-up to ``limits.ROW_HEAD_BYTES`` of the record, so an argument ``head`` may also have some or all of
-the values. ``head_of`` cuts them off.
+the whole record, or its first ``limits.ROW_HEAD_BYTES`` if these contain the head. So an argument
+``head`` may also have some or all of the values. ``head_of`` cuts them off.
 
 Most functions here are on the path of each request, so they slice the bytes instead of decoding
 them. They use these shortcuts:

@@ -5,8 +5,8 @@ Sets and ordinary values share their keys, and a write of one kind must not repl
 ``api/sets/stored.py`` writes the sets, and ``docs/formats/value.md`` has the layout.
 
 A *record* is the encoded versions of one key. It begins with its *head*, the version vector and the
-list of versions, which the values follow. A read of the head returns at most ``ROW_HEAD_BYTES`` of
-a large record, so its values may be cut off.
+list of versions, which the values follow. A read of the head may return only the first
+``ROW_HEAD_BYTES`` of a large record, so its values may be cut off.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@
 form, so the next release deletes this file and the lines that call it.
 
 A *feature level* is a release's protocol version. A *writer* encodes one type of message, and a
-*check* validates a decoded CBOR list, and makes a message of it. Each section below translates one
-difference in both directions, and the tables at the end say to which messages it applies.
+*check* validates a decoded CBOR list, and makes a message of it. The sections below translate the
+differences, and the tables after them say to which messages each applies.
 
 Rules:
     - A peer gets the old forms until it has named a higher feature level than that of 0.9.0 on its

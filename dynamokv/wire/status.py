@@ -119,7 +119,7 @@ class Status(StatusOfEviction):
     epoch: int
     partitions: int
     n: int
-    replicas: int  # the fewest copies that any key has now
+    replicas: int  # the fewest copies that any key has now, counted per region
     replicas_max: int
     adds_extra_copies: bool
     owner_sets: int  # how many different combinations of members own partitions

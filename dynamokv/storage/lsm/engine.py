@@ -24,8 +24,8 @@ The engine's parts:
 
 A *head* is the first bytes of a large value, which SSTables also store apart for cheap reads. A key
 range whose SSTable block was damaged is *lost*, or in *quarantine*: reads of it fail until ``heal``
-is called, or its keys are written again. In look-ups, ``MISSING`` means "not here", and ``None`` is
-a deletion marker.
+is called, except for keys that were written again. In look-ups, ``MISSING`` means "not here", and
+``None`` is a deletion marker.
 
 Callers may use threads as ``ports.StorageEngine`` describes. The engine also has three threads of
 its own for background jobs.
@@ -552,8 +552,7 @@ class LSMEngine:
         view = self.store.view
         healed = within(view.lost, ranges)
         for lost in healed:
-            # A ``mixed`` range also has keys that are not lost, and must stay. They are in it
-            # because the number of lost ranges is limited.
+            # A ``mixed`` range also has keys that are not lost, and must stay.
             if not lost.mixed:
                 # What the tables still hold in this range is older than the lost rows.
                 written = {key for key, _ in view.memory_rows(lost.start, lost.end)}

@@ -4,8 +4,8 @@ A poll has a *kind*: what it subscribes to. A subscriber opens a *session* of a 
 and keeps one ``Poll`` waiting there. The member answers with ``News`` as soon as it has some, or
 when the poll has waited for ``hold_ms``. So an idle session costs the same for any number of keys.
 
-As in every request, ``id`` is repeated by the answer, ``version`` is that of the ring as the sender
-knows it, and ``budget_ms`` is the time left. A ``Parallel`` list has one item for each handle.
+In a poll, ``id`` is repeated by the answer, ``version`` is that of the ring as the sender knows it,
+and ``budget_ms`` is the time left. A ``Parallel`` list has one item for each handle.
 """
 
 from __future__ import annotations

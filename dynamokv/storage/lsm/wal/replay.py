@@ -7,7 +7,7 @@ A record has these fields. ``HEAD`` unpacks the first seven, and the checksum co
 others::
 
     checksum length type sequence | count key_bytes value_bytes key value [further rows]
-    <------- RECORD_HEADER_BYTES ------->  <------------------- length ----------------------->
+    <--- RECORD_HEADER_BYTES --->   <------------------- length ----------------------->
 
 The log is read in pieces. The whole log is as large as its memtable, and holding all of it beside
 the rows would double the memory of a flush.
