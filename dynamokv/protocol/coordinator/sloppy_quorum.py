@@ -122,7 +122,7 @@ def first_reachable(
     failed the request, each with the reason. ``extra`` is how many members are asked beyond N. The
     ``owners`` of the result are the members to ask, including the fallback members."""
     listed = state.preference_list(level, owners)
-    replicas = replicas_of(owners)  # the owners, and while the key moves also its future owners
+    replicas = replicas_of(owners)  # the owners, and late in a move also the next owners
     # Leave out fallback members that have not yet answered on a new connection, because they may be
     # unable to reach this node.
     unanswered = state.features.awaited.difference(replicas)

@@ -5,9 +5,9 @@ receives all of a member's events, tries these handlers first while this member 
 handler returns the effects to carry out, or ``None`` to leave its event to the general path, which
 can handle every case.
 
-A message carries the ``version`` of the ring under which its sender chose the owners, and its
+A request carries the ``version`` of the ring under which its sender chose the owners, and its
 ``budget_ms``, the time that it had left when it was sent. ``queue_delay`` knows how long the
-message has waited since.
+request has waited since.
 """
 
 from __future__ import annotations

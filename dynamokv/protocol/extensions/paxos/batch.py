@@ -120,7 +120,7 @@ class AtomicBatchOp(PaxosRound):
             self.registers[key] = register = latest(record)
             self.stored_bytes += len(record)
             # ``is_prepared``: this member wrote the value under this ballot, or has run a Prepare
-            # for the whole partition. Either way, it has the key's latest value.
+            # for the whole partition. If a rival has changed the key since, the Accept fails.
             may_skip_prepare = may_skip_prepare and self._updater.partitions.is_prepared(
                 key, ballot, record, register
             )

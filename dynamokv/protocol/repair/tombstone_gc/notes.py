@@ -64,8 +64,7 @@ class ChangeNotes:
         return roots
 
     def expire(self, now: float) -> None:
-        """End the notes that are older than ``FENCE_SECONDS``. No round can finish after that time,
-        so their rounds have failed."""
+        """End the notes that are older than ``FENCE_SECONDS``. Their rounds count as failed."""
         for partition in [p for p, (_, until) in self._begun.items() if until <= now]:
             self._end(partition)
 

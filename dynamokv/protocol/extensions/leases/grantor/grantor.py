@@ -12,8 +12,8 @@ write before that holder has confirmed it, or its lease has ended.
     AskSummary            describe your store, so that I can compare mine with it
     TakeBallots           make all owners promise one Paxos ballot, by sending ``PromiseBallots``
 
-The last two messages prepare local reads. A holder reads keys from its own store only once all
-owners are known to have the same records. For atomic keys, it must also know that no Paxos proposal
+The last two messages prepare local reads. A holder may read keys from its own store once it knows
+that its grantors have the same records. For atomic keys, it must also know that no Paxos proposal
 under way can replace them, so it compares the ballots that the owners have promised.
 
 The end of a lease releases the answers that waited only for that lease. This file ends a lease in
