@@ -114,8 +114,8 @@ class Keys:
         ``NoKey`` if a key cannot hold the details."""
         values, spelling = self._read(args, kwargs)
         stem, has_details = self._stem(values, fits=spelling is not None)
-        # The text for the second digest. "?" is the spelling of all calls whose arguments do not
-        # fit the signature.
+        # The text for the second digest. Without ``key=``, "?" is the spelling of all calls whose
+        # arguments do not fit the signature.
         variant = "?" if spelling is None else spelling
         if has_details or spelling is None:
             try:

@@ -245,7 +245,8 @@ class Lookup:
         result in the ring, which the caller must run. Returns None if the result is not to be
         stored. It also returns None while the breaker is open, and the claim's background task then
         stores the result."""
-        # During a rolling upgrade, a value is encoded as the previous release would encode it.
+        # During a rolling upgrade, a value whose details (such as its time zone) cannot be stored
+        # is encoded without them, as the previous release does.
         serializer, is_upgrading = self._scope.serializer, self._scope.catalogs.is_upgrading
         try:
             data = encode_value(result, serializer, heads.BYTES_MAX, is_upgrading=is_upgrading)

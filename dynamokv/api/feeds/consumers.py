@@ -5,8 +5,8 @@ one transaction. A poll asks the ``Roster``, the list of followers, which queues
 follower's, lets a ``QueueReader`` read each, and merges their changes into one batch.
 
 A reader chooses its part of the batch in ``read``, checks in ``confirm`` that no other follower has
-taken its queue meanwhile, and hands the changes out in ``deliver``. They stay in its ``taken``
-until they are acknowledged. Setting its ``is_behind`` makes it list its queue at the next ``read``.
+taken its queue meanwhile, and hands the changes out in ``deliver``. Its ``taken`` then names their
+records. Setting its ``is_behind`` makes it list its queue at the next ``read``.
 
 A feed may be dropped or lost at any time, and then lacks changes: a *gap*. Only the bucket's
 catalog (the definitions of its indexes and feeds) shows that.

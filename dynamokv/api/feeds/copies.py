@@ -54,8 +54,8 @@ class FeedCopy:
     """One caller's part in copying the items into a feed, after it has raised the fence.
 
     ``with_retries(start)`` repeats a step through faults of the ring, and ``with_retries.wait``
-    pauses. Both raise once the timeout of ``create_feed`` has passed, so a pause of 0 only checks
-    that timeout.
+    pauses. Each pause raises once the timeout of ``create_feed`` has passed, so a pause of 0 only
+    checks that timeout.
     """
 
     def __init__(self, session: Access, feed: Feed, with_retries: Retrier) -> None:

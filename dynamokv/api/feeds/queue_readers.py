@@ -16,8 +16,8 @@ Rules:
     - After reading its records, a reader lists the queue a second time, and adds any earlier
       changes of the same keys to the batch. With only one listing, a key's later change could be
       delivered first, because a listing is no snapshot, and stamps are not in the order of the
-      keys' versions. Versions are times too, and a record's stamp is never above the versions of
-      its changes. So the second listing can stop at the highest version that was read.
+      keys' versions. Versions are times too, and a record's stamp is never above the final
+      versions of its keys. So the second listing can stop at the highest version that was read.
     - One compare-and-set of the position acknowledges a batch, and the deletes come afterwards.
       Otherwise a follower that dies while deleting could leave a key's old change in the queue
       without its newer one, and the next follower would apply the old change last.
@@ -264,8 +264,8 @@ class QueueReader:
         """Return the ``chosen`` records, together with every record that has an earlier change of
         one of their keys. An added record may change further keys, so the search is repeated until
         it adds nothing."""
-        # A change's ``_item`` is its key, and ``_held_version`` is the version that its commit gave
-        # that key.
+        # A change's ``_item`` is its key, and ``_held_version`` is the version that its commit got
+        # when it locked that key.
         latest: dict[bytes, int] = {}  # by item, the highest version among its chosen changes
         added = chosen
         while added:

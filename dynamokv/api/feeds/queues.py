@@ -79,7 +79,8 @@ class RecordName(NamedTuple):
 
     Attributes:
         stamp: a time of the ring's hybrid clock, which also gives keys their versions. The stamp is
-            not above the version of any of the record's changes.
+            not above the final version of any changed key. If the commit writes a key several
+            times, the earlier changes have lower versions, which may lie below the stamp.
         size, changes: the bytes of its encoded changes, and their number.
         sample_bits: 0 if the record has no sample. Otherwise the sample of the record stands for
             ``2**sample_bits`` bytes of the backlog.

@@ -109,7 +109,7 @@ class CommitRecords:
                 continue
             changes = self._changes_of(item)
             for feed in feeds if changes else ():
-                if feed.is_kept:  # false once the feed was given up because of its backlog
+                if feed.is_kept:  # false once a writer has found the feed lost or dropped
                     queue = feed.queue_of(item)
                     # Writes of one commit may have loaded the bucket's list of feeds separately,
                     # and so have different objects for one queue. The floor's name identifies it.
@@ -136,8 +136,8 @@ class CommitRecords:
 
     def fill(self) -> bool:
         """Give the records their contents, once all items are held. Returns False if a record's
-        stamp is above the versions of its changes, or far below them. The attempt then has to
-        abort."""
+        stamp is above the lowest version that the holds of its items have returned, or far below
+        it. The attempt then has to abort."""
         for it in self._records:
             versions = [self._space.versions[item] for item in it.items]
             it.lowest_version = min(versions)

@@ -232,7 +232,7 @@ class Workspace:
         version that its writes have used, and the owners compare that with the fence. A bucket with
         a fence refuses 0, and a bucket without a fence accepts only 0. If the writes have used both
         0 and another version, some of them are outdated. The commit then names 1, which is refused
-        in either case: it is not 0, and it is below any fence, because versions are timestamps.
+        in either case: it is not 0, and the fence of an index or a feed is at least a timestamp.
         """
         noted = self.catalog_versions.setdefault(bucket, version)
         if noted != version:
