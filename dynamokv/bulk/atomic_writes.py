@@ -69,7 +69,7 @@ SAME_EXPIRY_MS: Final = 1000
 not a point in time, so any delay of the write makes the key expire slightly later."""
 
 PART: Final = PARTS + b"part:"
-"""A *large entry* is a cache value over 1 MiB. Its own key holds only a *head*, and the value is in
+"""A *large entry* is a value over 1 MiB. Its own key holds only a *head*, and the value is in
 *parts*: internal keys whose storage names begin with this."""
 
 _log = get_logger("dynamokv.backup")

@@ -74,7 +74,7 @@ class CounterWrites:
         wall_ms = self._store.clock.wall_ms()
         effects = {}
         for name, count in saved.items():
-            record = ring_records[name][0]  # the pair also has a checksum, for writing it back
+            record = ring_records[name][0]  # without its seal, which was not requested
             held = CounterParts.of(record).count(wall_ms)
             if self._overwrite or name in own or not held:
                 is_same = held == count

@@ -142,8 +142,8 @@ class RingSnapshot:
         paused = self._tell(members, SnapshotStep.PAUSE, pause_ms // 2, pause_ms)
         self._ids = {member: it.snapshot for member, it in paused.items()}
         resumed = self._tell(paused, SnapshotStep.RESUME)
-        # ``versions`` has, for each partition, the last epoch that changed its owners. The latest
-        # of these is the version of the whole ring.
+        # ``versions`` has, for each partition, an epoch that rises at least when its owners change.
+        # The latest of these is the version of the whole ring.
         usable = {it for it in resumed if paused[it].ring_version == max(self._ring.versions)}
         self._failures |= dict.fromkeys(resumed.keys() - usable, "knows other owners")
         self._sources = self._majorities_among(usable)

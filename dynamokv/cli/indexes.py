@@ -2,8 +2,8 @@
 
 An index finds the *items* (atomic keys) of a bucket by a field of their values, and has an *entry*
 for each indexed value. It is *stored* once ``create_index`` has recorded it in the ring. A check
-compares the two: an entry is *missing* if an item needs it, and *stale* if no item does. An item is
-*left out* if its value cannot be indexed.
+compares entries and items: an entry is *missing* if an item needs it but the index lacks it, and
+*stale* if no item needs it. An item is *left out* if its value cannot be indexed.
 
 Rules:
     - The output names each item by the arguments that ``get`` and ``put`` take for it, so that they

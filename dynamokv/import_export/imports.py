@@ -198,7 +198,7 @@ def _write(
         for count, row in enumerate(rows, 1):
             first.offer(*row)  # calls ``on_first``, once
             writes.add(*row)
-            # If an index needs a function of the application, all further writes would fail too.
+            # If an index needs a function of the application, its bucket refuses further writes.
             if reason := writes.indexes.lacks_function:
                 writes.flush()
                 raise UsageError(f"the import has stopped, because {reason}")
@@ -369,7 +369,7 @@ class _ImportSource:
                 if schema.expires != "":
                     entries = tables.without_dates(entries, scope.clock.wall_ms())
                 rows = rows_of(scope, entries, defaults)
-            # Refuse ordinary keys for a bucket that has an index, a feed or other kinds of keys.
+            # Refuse ordinary keys for a bucket with an index, a feed or only other kinds of keys.
             if check and not (ordinary or self._is_export):
                 rows = check.passed(rows)
             for name, record, _ in rows:
