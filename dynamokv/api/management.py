@@ -2,9 +2,9 @@
 and buckets do not. Real members and clients, their ``blocking`` views, and the simulated ones of
 ``dynamokv.testing`` all inherit these calls from here.
 
-Each change goes through ``_manage``, which checks its arguments, and has the session (the
-connection to the ring) carry it out. The ``...Role`` classes add what only a member or only a
-client has.
+Each change except ``finish_upgrade`` goes through ``_manage``, which checks its arguments, and has
+the session (the connection to the ring) carry it out. The ``...Role`` classes add what only a
+member or only a client has.
 
 Most blocking methods are generated. After a change of an asyncio class, run
 ``python -m tests.api.generate_blocking``.

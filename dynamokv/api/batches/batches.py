@@ -431,7 +431,7 @@ def _encoded(
     size = 0
     for key in names:
         try:
-            # During a rolling upgrade, a value is encoded as the previous release would encode it.
+            # In a rolling upgrade, a value may be stored without a detail such as its time zone.
             value = encode_value(
                 given[key], scope.serializer, is_upgrading=scope.catalogs.is_upgrading
             )

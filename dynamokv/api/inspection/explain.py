@@ -84,7 +84,7 @@ def _read_here(
     scope = store._scope
     process = store._session.running()
     level = Consistency.QUORUM if is_atomic_name(name) else scope.level
-    # Whether the ring has several regions, and this level therefore differs from ``QUORUM``.
+    # Whether the ring's regions make this level differ from ``QUORUM``.
     is_regional = level in process.state.ring.regional
     # Only a bucket with ``max_stale`` has this attribute. Such a bucket first looks into the
     # process's cache, ``Copies``. After a miss it asks at least a majority, whatever its own

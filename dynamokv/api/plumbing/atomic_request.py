@@ -1,8 +1,8 @@
 """One request for an atomic key, with its retries and its idempotency token.
 
-Every call of an atomic (linearizable) bucket goes through ``ask``. It is a generator, which yields
-the request and receives the reply. ``scope`` has the settings of the bucket. A transaction *holds*
-(locks) its keys while it commits. What ``ask`` does depends on the key, and on why the ring
+``ask`` sends the request for one key of an atomic (linearizable) bucket. It is a generator, which
+yields the request and receives the reply. ``scope`` has the settings of the bucket. A transaction
+*holds* (locks) its keys while it commits. What ``ask`` does depends on the key, and on why the ring
 refuses:
 
     within a transaction            ``scope.intercept`` answers, and nothing is sent
@@ -35,8 +35,8 @@ Most arguments of ``ask`` are fields of the request, except:
     ``waits``       if a transaction holds the key, wait for it, and do not fail
     ``resumed``     for a key of a batch: its failure in the batch, and its ``PendingWrite``
 
-Every atomic write goes through ``ask``, so ``ask`` saves function calls: it builds its message by
-position, without the constructor of the message's class.
+Every single atomic write goes through ``ask``, so ``ask`` saves function calls: it builds its
+message by position, without the constructor of the message's class.
 """
 
 from __future__ import annotations

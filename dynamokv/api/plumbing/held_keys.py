@@ -140,9 +140,9 @@ class HeldKeys:
         all_done((yield from self.send_all(calls, Action.RELEASE)))
 
     def release(self, name: bytes, id: bytes, how: Release) -> Call[AtomicDone]:
-        """End the intent with this id, if the key still has it. The answer has what the key holds
-        afterwards. No intent has the empty id, so a release with ``b""`` only fetches that. Only
-        with ``UNDO_IF_LATE`` can the answer show an intent."""
+        """End the intent with this id, if the key still has it. Only with ``UNDO_IF_LATE`` does
+        the answer have what the key holds afterwards. No intent has the empty id, so such a release
+        with ``b""`` only fetches that."""
         return self.send(name, Action.RELEASE, id, how.value)
 
     def finish(self, primary: WriteIntent) -> Call[None]:
