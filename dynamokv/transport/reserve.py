@@ -5,10 +5,11 @@ retries both, and its retries to accept a connection use a whole CPU core. With 
 stays connected, and only the application's next attempt to open a file fails.
 
 The reserve holds placeholder descriptors open, and *spends* them by closing them. The transport
-calls ``spend`` before it opens a socket, and ``tick`` from its periodic check.
+calls ``spend`` before it opens a link's socket, and ``tick`` from its periodic check.
 
 Rules:
-    - Descriptors are released only when a peer shows that it is running: it connects, or it sends.
+    - Other than for a new socket, descriptors are released only when a peer shows that it is
+      running: it connects, or it sends.
     - The reserve refills only after a pause. libzmq waits between its attempts to connect, so an
       immediate refill would take the descriptors back before libzmq has used them.
     - The reserve takes at most half of the free descriptors, and leaves the other half to the

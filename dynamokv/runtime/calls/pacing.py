@@ -5,8 +5,8 @@ And callers whose next keys have different owners would split into ever smaller 
 
 A *batch* collects calls of one *kind*, which are then sent as one request. Calls are of one kind if
 they have the same options and the same *route*. A route is a type of request, together with the
-members that serve the call. The ``Batcher`` reports here each request that it sends and that ends,
-by its *ticket* (its number), and asks ``due_under_load`` when an open batch has to leave.
+members that serve the call. The ``Batcher`` reports here when the request of a batch leaves and
+ends, by its *ticket* (its number), and asks ``due_under_load`` when an open batch has to leave.
 
 Rules:
     - Under load, a batch waits for the answers to all requests with the same options, whichever

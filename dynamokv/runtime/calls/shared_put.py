@@ -1,7 +1,7 @@
 """One request for the puts of several calls, and each call's share of its reply.
 
-A request costs about as much for one put as for many, so ``Batcher`` and ``PutOrder`` join
-concurrent puts of this process. Each call is known by its *ticket*, a number.
+To save requests, ``Batcher`` and ``PutOrder`` join concurrent puts of this process.
+Each call is known by its *ticket*, a number.
 
 Several of these puts may write the same key. Only puts of one kind are joined, and the kind says
 what is sent for such a key:

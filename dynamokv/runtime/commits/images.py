@@ -1,7 +1,7 @@
 """Copy-on-write for a backup: keeps the atomic rows of one member as they were at one instant
 between two batches of writes, the *cut*.
 
-Atomic rows hold the keys that Paxos decides, which are the keys that transactions write.
+Atomic rows hold the keys that Paxos decides, including all keys that transactions write.
 A backup reads for a long time, while writes go on. If it read the present rows, it could save one
 half of a transaction. So before a batch first changes an atomic row after the cut, the store gets a
 copy of it: its *image*, whose key is the row's key with a prefix. ``keep`` is called before each

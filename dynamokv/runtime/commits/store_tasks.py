@@ -2,8 +2,8 @@
 range, to forget damage that is repaired, and to stream rows to a new owner.
 
 The core does no I/O, and returns such requests as *effects*. The executor passes each to its
-function in ``handlers``. Each needs a call of the storage engine that may wait for the disk, and so
-leaves that call to the *commit queue*, which also writes the member's batches:
+function in ``handlers``. Most need a call of the storage engine that may wait for the disk, and so
+leave that call to the *commit queue*, which also writes the member's batches:
 
 ``add_task``   runs a call that changes the store, between two batches of writes.
 ``run_aside``  runs any other call beside the writes. Its second argument then makes the event that

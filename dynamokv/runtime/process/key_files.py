@@ -134,9 +134,9 @@ async def open_keys(config: NodeConfig | ClientConfig) -> ProcessKeys | None:
     """
     if config.has_keys:
         return await in_thread("dynamokv-keys", lambda: ProcessKeys(config, config.secret_file))
-    # The settings name no keys. Unless ``insecure`` is set, such a member admits only its own user.
-    # If the system cannot tell which user has connected, a default secret in the user's home
-    # directory does that instead.
+    # The settings name no keys. Unless ``insecure`` is set, such a member admits only its own user,
+    # root and the owner of its data directory. If the system cannot tell which user has connected,
+    # a default secret in the user's home directory keeps the others out.
     # Probing the system opens a socket, so ``explained`` gives advice if no descriptor is free.
     with resources.explained():
         needs_secret = await needs_user_secret(config)

@@ -17,7 +17,7 @@ from dynamokv.wire.status import StatusOfRollback
 def rollback(state: ProcessState) -> StatusOfRollback:
     """The way back to the previous release."""
     # ``BASE_LEVEL`` is the feature level of the previous release. A member announces it if it runs
-    # that release, or has ``rollback_to``.
+    # that release, or has ``rollback_to`` while the ring is still at that level.
     is_open = state.ring.topology is None or state.ring.topology.level == BASE_LEVEL
     # The level that this member announces, and the last one heard from each of the others.
     announced_levels = state.named_level, *state.features.last_levels.values()

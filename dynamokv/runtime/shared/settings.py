@@ -79,7 +79,7 @@ def refuse_lower_durability(config: NodeConfig, running: dict[str, str]) -> None
 
 def is_fixed(address: str) -> bool:
     """Whether the port is the same at every start. Port 0 picks a free port, except with the host
-    ``auto``, where it stands for the port of the seeds."""
+    ``auto``, where it usually stands for the port of the seeds."""
     return is_auto(address) or split_address(address)[1] != 0
 
 
