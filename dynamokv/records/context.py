@@ -123,6 +123,11 @@ def open_token(token: bytes, row_key: bytes, context_key: bytes) -> Context:
     return records.decode_context(body if kind == READ_TOKEN else body[DOT_BYTES:])
 
 
+def has_context(token: bytes) -> bool:
+    """Whether a token covers any version, apart from the write that returned it."""
+    return len(token) > _HEAD_BYTES + (DOT_BYTES if token.startswith(WRITE_TOKEN) else 0)
+
+
 def own_dot(token: bytes) -> Dot | None:
     """The write that returned this token; ``None`` for the token of a read. The caller has verified
     the token."""

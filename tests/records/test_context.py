@@ -15,6 +15,7 @@ from dynamokv.records.context import (
     WRITE_TOKEN,
     context_in,
     for_copy,
+    has_context,
     open_token,
     own_dot,
     seal_of,
@@ -77,6 +78,13 @@ def test_nothing_seen_is_a_context_too() -> None:
     nothing = token_of(records.ABSENT, seal_of(b"", KEY, RING))
     assert open_token(nothing, KEY, RING) == {}
     assert open_token(token_after(nothing, Dot(A, 1), KEY, RING), KEY, RING) == {}
+
+
+def test_the_own_write_of_a_token_is_no_context() -> None:
+    assert has_context(READ)
+    assert has_context(WRITTEN)
+    assert not has_context(NOTHING_SEEN)
+    assert not has_context(token_after(NOTHING_SEEN, Dot(A, 1), KEY, RING))
 
 
 def test_the_token_of_a_replaced_put_covers_nothing_and_cannot_be_extended() -> None:

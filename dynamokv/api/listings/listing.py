@@ -43,6 +43,7 @@ from dynamokv.errors import UsageError
 from dynamokv.records import key_kinds
 from dynamokv.records import keys as row_keys
 from dynamokv.records import record as records
+from dynamokv.records.context import has_context
 from dynamokv.records.intents import HELD_MS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Action
@@ -83,6 +84,7 @@ class Pages(ExpiringPages):
         start: where the next page begins; empty for the first one.
         partitions: the number of partitions of the ring.
         shown: how many keys have been listed that are not hidden.
+        hidden: the names that ``names`` has last returned only because of ``with_hidden``.
         rows: about how many rows the members have read so far, also those of deleted keys.
 
     Raises:
@@ -102,6 +104,7 @@ class Pages(ExpiringPages):
         super().__init__(scope)
         self.start = b""
         self.partitions = self.rows = self.shown = 0
+        self.hidden: set[bytes] = set()
         self._is_shown = partial(is_shown, scope)
         self._with_hidden = with_hidden
         self._spans = spans
@@ -156,8 +159,11 @@ class Pages(ExpiringPages):
         self._taken = None
         self.over = self._ahead.over
         self.shown += len(keys)
+        self.hidden = set()
         if self._with_hidden and len(keys) < len(page.keys):
+            existing = keys
             keys = list(compress(page.keys, map(records.has_value, page.records)))
+            self.hidden = {key[first:] for key in set(keys).difference(existing)}
         return [key[first:] for key in keys]
 
     def _existing(self, page: m.Scanned | m.Page) -> Call[list[bytes]]:
@@ -396,10 +402,16 @@ def pages_to_clear(session: Access, scope: Scope, prefix: Key) -> Call[list[Page
 def _delete_all(session: Access, scope: Scope, pages: Pages) -> Call[int]:
     # ``of_any_kind`` takes the keys as they are stored, which is how items are listed.
     options = writing(scope.of_any_kind())
+    count = 0
     while not pages.over:
         # Several pages make one batch, whose requests are then full, and cost less for each key.
-        keys: list[Key] = []
+        keys: list[bytes] = []
+        hidden: set[bytes] = set()
         while not pages.over and len(keys) < limits.BATCH_ITEMS_MAX - FULL_PAGE_ROWS:
-            keys += yield from pages.keys(session)
-        (yield from batches.batch_delete(session, options, keys, timeout=None)).raise_for_errors()
-    return pages.shown
+            keys += yield from pages.names(session, len(scope.prefix))
+            hidden |= pages.hidden
+        receipts = yield from batches.batch_delete(session, options, keys, timeout=None)
+        receipts.raise_for_errors()
+        # A delete that leaves a set in place returns a token without a context.
+        count += sum(has_context(it.context) for key, it in receipts.items() if key not in hidden)
+    return count

@@ -156,6 +156,17 @@ def test_ordinary_deletes_leave_a_set(ring, end, resolver):
     assert roles.get("ada") == {"editor"}
 
 
+@pytest.mark.parametrize("resolver", ["latest", "union"])
+@pytest.mark.parametrize("level", ["ONE", "QUORUM", "SLOPPY_QUORUM"])
+def test_a_clear_does_not_count_the_sets_that_it_leaves(ring, resolver, level):
+    users = ring.client().bucket("users", resolver=resolver, consistency=level)
+    ring[0].sets("users").add("ada", *ROLES)
+    users["bob"] = PROFILE
+    users.put("eve", PROFILE, ttl=1)
+    ring.advance(2)
+    assert [users.clear(), users.clear()] == [1, 0]
+
+
 def test_a_delete_leaves_a_set_that_its_coordinator_has_missed(ring):
     ring.partition([ring[0]])
     ring.advance(3)
