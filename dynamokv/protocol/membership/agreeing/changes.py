@@ -456,7 +456,8 @@ class Changes:
         if is_batch_ready or not may_wait:
             # Limit how many are joint at a time. The ``incomplete`` ones stay joint.
             if not self._is_hurried:
-                joint = joint[: max(JOINT_MIN, topology.partitions // JOINT_SHARE) - incomplete]
+                limit = max(JOINT_MIN, topology.partitions // JOINT_SHARE)
+                joint = joint[: max(0, limit - incomplete)]
             if joint and enough:
                 yield lambda record: record.joint(joint)
             if settled:

@@ -8,7 +8,12 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
-from dynamokv.protocol.membership.agreeing.changes import READY_SECONDS, READY_SHARE, Changes
+from dynamokv.protocol.membership.agreeing.changes import (
+    JOINT_MIN,
+    READY_SECONDS,
+    READY_SHARE,
+    Changes,
+)
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.replies import join_request
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
@@ -88,6 +93,21 @@ def test_partitions_that_have_caught_up_share_a_record() -> None:
     assert joint_after((NEW, range(4, 5), began), *complete) == []
     leader.wait(READY_SECONDS)
     assert joint_after() == [4]
+
+
+@pytest.mark.parametrize("excess", [-1, 0, 1])
+def test_no_further_partition_becomes_joint_at_or_beyond_the_limit(excess):
+    """A leader in a hurry may have exceeded the limit."""
+    ring = ring_record(3, partitions=2 * JOINT_MIN).with_member(newcomer(3))
+    ring = ring.begun(dict.fromkeys(range(ring.partitions), (STAYS, STAYS_TOO, NEW)))
+    leader = Leader(ring.joint(range(JOINT_MIN + excess)))
+    ready = [*range(JOINT_MIN + excess, ring.partitions)]
+    leader.settle()
+    view = leader.state.ring
+    leader.receive(NEW, m.CopyReport(0, view.version, ready, [ring.epoch] * len(ready)))
+    leader.settle(2 * READY_SECONDS)
+    joint = [p for p in range(ring.partitions) if len(view.groups(p)) == 2]
+    assert len(joint) == JOINT_MIN + max(0, excess)
 
 
 # --- Voters that have nothing left to own: they go when another member can decide.
