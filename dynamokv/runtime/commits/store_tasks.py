@@ -138,4 +138,5 @@ class StoreTasks:
         prepared = self._prepared
         self._prepared = None
         assert prepared is not None
-        self._streams.discard(prepared)
+        # No event reports the end. If the files stay, the store deletes them when it next opens.
+        self._queue.read_aside(partial(self._streams.discard, prepared), lambda _: None)

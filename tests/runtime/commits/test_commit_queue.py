@@ -9,7 +9,7 @@ import pytest
 
 from dynamokv.errors import CorruptionError, DiskFull
 from dynamokv.ports import Changes, Quarantines, ReportsLoss, Row
-from dynamokv.protocol.base.effects import PromisesStored, Write, Written
+from dynamokv.protocol.base.effects import BuildTable, DiscardTable, PromisesStored, Write, Written
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.runtime.commits.store_tasks import StoreTasks
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -30,6 +30,8 @@ class Queue(CommitQueue):
 
     def _start(self, job: Job) -> None:
         self.jobs.append(job)
+
+    _start_aside = _start
 
     def put(self, record: bytes | None) -> None:
         self.write(Write([(KEY, record)]))
@@ -352,3 +354,16 @@ def test_the_listener_follows_acknowledgements_and_precedes_all_else(then, is_la
     between = ["release", "listener.changed"][:: 1 if is_late else -1]
     begins = "listener.about_to_change"
     assert [it[0] for it in calls.mock_calls] == [begins, *between, begins]
+
+
+def test_a_discarded_table_is_not_deleted_on_the_loop():
+    """A disk that hangs would stop the whole member."""
+    engine = Mock(spec=LSMEngine, streams=Mock())
+    queue = Queue(engine)
+    handlers = StoreTasks(queue).handlers
+    handlers[BuildTable](BuildTable._make([()] * len(BuildTable._fields)))
+    queue.finish()
+    handlers[DiscardTable](DiscardTable())
+    engine.streams.discard.assert_not_called()
+    queue.finish()
+    engine.streams.discard.assert_called_once_with(engine.streams.build.return_value)
