@@ -111,7 +111,8 @@ class CommonConfig:
     """Datacenter of this process. Each region stores ``n`` copies of every key. By default, the
     process belongs to the ring's first region.
 
-    Upper and lower case are the same name. A member never changes its region."""
+    Upper and lower case are the same name. Once a region has data, its members cannot move to
+    another region."""
 
     secret: tuple[Secret, ...] = field(default=(), repr=False)
     """The ring's shared secret, from ``python -m dynamokv keygen``.
@@ -615,7 +616,7 @@ def ring_addresses(source: str | Path | None = None) -> tuple[str, ...]:
 
 def is_private(member: NodeConfig) -> bool:
     """Whether the member has neither a secret nor ``insecure``. Then it admits only processes of
-    its own user."""
+    its own user, of root, and of the owner of its data directory."""
     return not (member.has_keys or member.insecure)
 
 

@@ -74,8 +74,8 @@ class LostRange:
     end: bytes
     reason: str
     mixed: bool = False
-    """Whether the range also contains keys that are not lost. They were not cut out of it, because
-    that would have made more than ``LOST_MAX`` ranges."""
+    """Whether the range also contains keys that are not lost. They were not cut out of it, for
+    example because that would have made more than ``LOST_MAX`` ranges."""
 
 
 Levels = tuple[tuple[TableMeta, ...], ...]
