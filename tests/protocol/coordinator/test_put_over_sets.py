@@ -4,7 +4,7 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.records import record as records
-from dynamokv.records.context import NOTHING_SEEN
+from dynamokv.records.context import NOTHING_SEEN, has_context
 from dynamokv.records.set_values import SET_HEADER
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -87,3 +87,12 @@ def test_a_delete_replaces_only_the_ordinary_value(value):
 def test_a_delete_keeps_the_set_in_its_second_round():
     lone = holding((OTHER, NOW, SET))
     assert values_sent(shown(lone, lone.put(b"", delete=True), ELSEWHERE)) == {SET, b""}
+
+
+@pytest.mark.parametrize("value", [SET, b"profile"])
+def test_a_delete_returns_a_context_unless_it_has_left_a_set(value):
+    """``clear`` counts the deleted keys by this."""
+    lone = holding((OTHER, NOW, value))
+    effects = lone.put(b"", delete=True, level=Consistency.ONE) + lone.durable()
+    [token] = reply(effects).contexts
+    assert has_context(token) is (value is not SET)
