@@ -92,14 +92,17 @@ def test_a_ring_with_regions_opens(old, new, tmp_path):
 def test_pending_hints_are_delivered(old, new, tmp_path):
     ring = filled_ring(old, tmp_path)
     ring.kill(2)
+    # Until the death is noticed, a put gets its hint only later, and not if the ring stops first.
+    until(lambda: ring.members[0].put("a probe", 1).hinted, "puts get their hints at once")
     for key, value in MISSED.items():
-        ring.members[0].put(key, value)
+        assert ring.members[0].put(key, value).hinted
     ring.wait_until(lambda it: it["hints"], "hints wait", of=any)
     ring.stop()
 
     ring.start_together([new] * 2)
     ring.wait_until(lambda it: it["hints"], "the hints still wait", of=any)
     returned = ring.start(new, 2)
+    ring.wait_until_linked()
     ring.wait_until(lambda it: not it["hints"], "the hints are delivered")
     assert all(returned.explain(key)["agree"] for key in MISSED)
     assert {key: returned.get(key) for key in MISSED} == MISSED
