@@ -64,6 +64,8 @@ NO_COPIES: Final = frozenset({"reordering", "bursts", "abandoned requests", "lat
 """The faults under which no owner misses a write."""
 
 PUSHING_MAX: Final = 200
+"""How many new pages an owner may get, on average, before it must have evicted an unread one."""
+
 HEAL_SECONDS: Final = 90.0
 PROMPT_SECONDS: Final = 2.0
 
@@ -235,7 +237,9 @@ class CacheUsers(Application):
             return
         watches = [_Watch(host, kind(self, WATCHED)) for kind in (Ordinary, Atomic)]
         cluster.wait(lambda: all(it.shown for it in watches), PROMPT_SECONDS)
-        for number in range(PUSHING_MAX):
+        # In a large ring, each owner gets only a part of the pages.
+        pages_max = PUSHING_MAX * len(self.world.members()) // min(map(len, owners))
+        for number in range(pages_max):
             if not any(self._is_held(name(b"", WATCHED)) for name in (name_of, atomic_name)):
                 break
             if number == PUSHING_MAX // 2:
@@ -243,7 +247,7 @@ class CacheUsers(Application):
             if not self._demand(b"cached after %d" % number, is_atomic=bool(number % 2)):
                 return
         else:
-            self._report(f"{PUSHING_MAX} pages have not pushed out one that nobody reads")
+            self._report(f"{pages_max} pages have not pushed out one that nobody reads")
         cluster.wait(lambda: all(it.shown[-1:] == [False] for it in watches), PROMPT_SECONDS)
         for watch in watches:
             if watch.shown not in ([True, False], [False]):
