@@ -37,6 +37,8 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     # The general path avoids slow peers, and also asks the peers that are just back from an outage.
     if request.level not in LEVELS or state.peers.slow or state.peers.returned:
         return None
+    if state.peers.full and request.level in SLOPPY:
+        return None  # Fallback members may have the writes that owners with full disks refused.
     keys, owners = state.ring.locate_all(names)  # no owners if they differ between the keys
     # ``others`` is empty unless this member is one of two or three owners, all of them healthy.
     if not (owners and (others := quorums.healthy_others[owners])):

@@ -413,6 +413,15 @@ def test_a_get_sees_the_writes_that_owners_with_full_disks_have_refused():
     assert reply(lone.shows(4, NEW)).records == [NEW]
 
 
+@pytest.mark.parametrize("fast_path", [True, False])
+def test_an_owner_also_asks_for_the_writes_that_full_owners_have_refused(fast_path):
+    lone = Listed(0, range(1, 7), fast_path=fast_path)
+    lone.state.peers.slow.clear()
+    lone.state.peers.returned.clear()
+    lone.state.peers.full.update(lone.listed[1:3])
+    assert lone.places(sent(m.FetchHints, lone.get(level=SLOPPY))) == [3, 4]
+
+
 def test_an_answered_get_does_not_spread_for_a_silent_owner():
     lone = Listed(0, range(1, 7))
     lone.state.peers.returned = dict.fromkeys(lone.listed[1:3], lone.state.clock.monotonic())
