@@ -107,6 +107,24 @@ async def test_a_failed_send_hides_no_arrival(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.asyncio
+async def test_a_send_to_a_seed_hides_no_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A joining process listens already, but its seed answers on the link."""
+    monkeypatch.setattr(zeromq, "SAFETY_SECONDS", 3600.0)
+    with ends(2) as (seed, joiner):
+        joiner.transport.bind(LOOPBACK)
+        joiner.transport.connect(b"seed", seed.transport.bind(LOOPBACK))
+        await until_async(lambda: joiner.up.get(b"seed"), "the link")
+        assert joiner.transport.send(b"seed", b"question")
+        await until_async(lambda: seed.frames, "the question")
+        descriptor = joiner.transport._links[b"seed"].working.descriptor
+        for count in range(1, 11):  # a send looks for signals only once in a millisecond
+            assert seed.transport.send(seed.sources[0], b"answer")
+            assert select.select([descriptor], [], [], 10)[0]
+            assert joiner.transport.send(b"seed", b"question")
+            await until_async(lambda count=count: len(joiner.frames) == count, "the answer", 10.0)
+
+
+@pytest.mark.asyncio
 @pytest.mark.slow
 async def test_one_frame_for_each_edge_would_not_do(monkeypatch: pytest.MonkeyPatch) -> None:
     """The test above would notice: without the drain, what is there is never taken."""
