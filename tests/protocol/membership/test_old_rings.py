@@ -94,6 +94,23 @@ def test_a_newcomer_gives_up_before_it_has_a_place(reason):
     assert newcomer.receive(ROUTE, m.Identify(0)) == []
 
 
+def connected_newcomer():
+    newcomer = seeking(2, founder=False)
+    newcomer.state.peers.link_has_failed = lambda _: False
+    return newcomer
+
+
+def test_a_newcomer_ignores_a_check_that_overtakes_the_leaders_answer():
+    assert connected_newcomer().receive(ROUTE, m.Identify(0)) == []
+
+
+def test_a_newcomer_says_who_it_is_if_its_seeds_know_no_ring():
+    """It may have taken the address of another ring's member, and that ring has to notice."""
+    newcomer = connected_newcomer()
+    newcomer.receive(LINK, m.JoinAnswer(NAMES_LEVEL, m.JoinReason.NO_RING, "no ring here yet"))
+    assert only(m.Identified, newcomer.receive(ROUTE, m.Identify(0)))
+
+
 def test_a_newcomer_asks_a_seed_for_the_topology_that_ignores_its_request():
     newcomer = seeking(2, founder=False)
     assert not of(e.AskAnonymously, newcomer.after(FOUND_GRACE_SECONDS / 2))
