@@ -177,7 +177,8 @@ class WriteOrder:
                 line.popleft()
             elif not self._waiting.refuse_if_late(write, now, line.seconds):
                 size += write.size_bytes
-                if writes and (size > limits.BATCH_GROUP_BYTES or not _may_share(writes[0], write)):
+                is_full = size > limits.BATCH_GROUP_BYTES
+                if writes and (is_full or not _may_follow(writes[-1], write)):
                     break
                 self._waiting.end(write)
                 writes.append(line.popleft())
@@ -285,10 +286,29 @@ def after_lost_attempt(failed: m.Failed) -> m.Failed:
     return failed._replace(code=m.FailedCode(failed.code).if_uncertain)
 
 
-def _may_share(first: WaitingWrite, later: WaitingWrite) -> bool:
-    """Whether two writes may be in one batch. Increments and puts may not: an increment of a value
-    that is no number is sent back, and would be repeated after a later put of its batch."""
-    return first.request.action == later.request.action and not (first.is_alone or later.is_alone)
+def _may_follow(earlier: WaitingWrite, later: WaitingWrite) -> bool:
+    """Whether a write may come after another one in a batch. Both must have the same action, so
+    increments are not mixed with puts and deletes.
+
+    A write whose condition fails leaves no token, so it is decided anew if its batch is repeated.
+    It must not succeed then because of a later write of that batch. For example, a delete that
+    found no value would remove the value of the put that came after it.
+    """
+    first, second = earlier.request, later.request
+    if first.action != second.action or earlier.is_alone or later.is_alone:
+        return False
+    return _needs_value(first) in (None, _needs_value(second))
+
+
+def _needs_value(request: m.AtomicRequest) -> bool | None:
+    """True for a write that needs its key to have any value (a delete), and False for one that
+    needs it to have none (an ``add``). None for all others: a write that names a version can fail
+    too, but that version never comes back."""
+    if request.action != atomic.WRITE:
+        return None
+    if request.content:
+        return False if request.expected == 0 else None
+    return True if request.expected == atomic.ANY_VERSION else None
 
 
 def _is_repeated_increment(write: WaitingWrite) -> bool:

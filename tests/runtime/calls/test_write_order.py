@@ -12,7 +12,7 @@ from dynamokv.runtime.calls.write_order import CANCELLED_SECONDS, WRITES_MAX
 from dynamokv.testing.simulation.process import SimulatedTimer
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from tests.protocol.extensions.paxos.requests import delete, increment
+from tests.protocol.extensions.paxos.requests import delete, increment, write
 from tests.protocol.single_node import SingleNode
 
 DONE = m.AtomicDone(0, True, 1, b"", 0)
@@ -96,6 +96,23 @@ def test_writes_that_have_waited_share_a_request(sender):
         sender.write(number)
     sender.answer()
     assert sender.in_flight() == [[*range(1, WRITES_MAX + 1)]]
+
+
+@pytest.mark.parametrize(
+    ("requests", "shared"),
+    [
+        ([delete(), delete(), write()], [1, 2]),
+        ([write(expected=0), write(expected=0), delete()], [1, 2]),
+        ([write(), delete(), write()], [1, 2]),
+        ([write(expected=5), delete(expected=6), write(), delete()], [1, 2, 3, 4]),
+    ],
+)
+def test_a_batch_ends_before_a_write_that_could_undo_a_refusal(requests, shared, sender):
+    """A delete found no value. Its batch was repeated, and it removed the value of a later put."""
+    for number, request in enumerate([write(), *requests]):
+        sender.write(number, like=request)
+    sender.answer()
+    assert sender.in_flight() == [shared]
 
 
 def test_increments_of_a_failed_batch_are_repeated_at_once_and_stay_uncertain(sender):

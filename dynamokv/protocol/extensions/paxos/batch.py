@@ -178,6 +178,7 @@ class AtomicBatchOp(PaxosRound):
             newest = {key: state.reader.newest(key) or records.ABSENT for key in self.records}
         except StorageError:
             return self._fail(UNREADABLE)
+        sent_back = set[bytes]()  # the keys of the calls with the outcome ``ALONE``
         for key, call in zip(self.keys, self.calls, strict=True):
             ballot = self.ballots[key]
             record = self.changed.get(key) or newest[key]
@@ -187,13 +188,17 @@ class AtomicBatchOp(PaxosRound):
                 return self._fail(_PREEMPTED)
             # Three kinds of call get the outcome ``ALONE``: a read that has to hear from all
             # owners, a write that may be a delayed duplicate, and a call that ends in an error.
+            # So do the later calls of that key, which would otherwise overtake it.
             needs_all = call.action == READ and reads_from_all(state, key, register, ballot)
-            if self._updater.late_attempts.is_suspect(key, register, call, ballot) or needs_all:
+            is_suspect = self._updater.late_attempts.is_suspect(key, register, call, ballot)
+            if needs_all or is_suspect or key in sent_back:
+                sent_back.add(key)
                 self.outcomes.append(ALONE)
                 continue
             try:
                 outcome, proposal = self._updater.apply(key, record, register, call, ballot)
             except ValueError, Uncertain:
+                sent_back.add(key)
                 self.outcomes.append(ALONE)
                 continue
             if proposal:  # the record with the change; empty if the call makes none

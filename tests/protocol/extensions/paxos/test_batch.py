@@ -153,12 +153,12 @@ def test_a_tombstone_that_is_collected_meanwhile_is_not_proposed() -> None:
 
 
 def test_a_call_that_does_not_fit_the_value_is_left_out() -> None:
-    """By itself, it gets the error that explains it."""
+    """By itself, it gets the error that explains it. The later calls of its key wait for that."""
     one = Together()
-    proposal = sent(AcceptAll, one.ask_all(increment(1), write(b"\0next")))[one.peers[0]]
+    proposal = sent(AcceptAll, one.ask_all(write(), increment(1), write()))[one.peers[0]]
     one.accept(proposal.id)
     done = reply(one.durable())
-    assert [bool(outcome) for outcome in done.outcomes] == [False, True]
+    assert [bool(outcome) for outcome in done.outcomes] == [True, False, False]
 
 
 def test_alone_a_node_decides() -> None:

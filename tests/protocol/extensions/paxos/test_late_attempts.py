@@ -70,9 +70,10 @@ def test_a_repetition_ends_the_trust_in_the_next_copy():
 
 
 @pytest.mark.slow
-def test_a_batch_leaves_a_suspect_call_to_its_sender():
+def test_a_batch_leaves_a_suspect_call_and_the_later_ones_of_its_key_to_their_sender():
     one = after_a_crowded_out_repetition()
-    batch = AtomicBatch(0, 0, 5_000, [one.name_] * 2, [encode_call(dated(0))] * 2)
+    later = increment(1, token=atomic.dated_token(START_MS + 2, bytes(6)))
+    batch = AtomicBatch(0, 0, 5_000, [one.name_] * 2, [encode_call(dated(0)), encode_call(later)])
     assert reply(one.step(e.Request(2, batch))).outcomes == [ALONE, ALONE]
 
 
