@@ -297,6 +297,8 @@ class _Run:
         settled = world.settle()
         if not self._all_ready():
             return
+        if not settled and world.happened["lost ranges given up"]:
+            settled = world.settle()  # a move may have waited for that step of the operator
         if not settled:
             self._report(Rule.LIVENESS, f"the ring does not settle: {world.unsettled()}")
             return
