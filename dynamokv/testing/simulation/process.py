@@ -267,7 +267,8 @@ class Process:
                 action()
                 self._end_round()
             except Crash:
-                self.world.crashed(self)
+                if self.alive:  # an action within this one may have met the crash first
+                    self.world.crashed(self)
         if self.service_ns and not self._busy:
             self._busy = True
             self.world.schedule.after(self.service_ns, self._free)

@@ -10,7 +10,7 @@ from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
-from dynamokv.testing.disk_faults import WRITES, Fault, Operation
+from dynamokv.testing.disk_faults import WRITES, Crash, Fault, Operation
 from dynamokv.testing.disk_loss import PowerCut
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
@@ -152,6 +152,16 @@ def test_a_crash_in_the_middle_of_an_apply_ends_the_process() -> None:
         assert held(member, "before") == ["value"]
         assert held(member, "torn") == ([] if calls == 1 else ["value"])
     assert len(lengths) == 2, "half an append, and a whole one"
+
+
+def test_a_crash_in_a_nested_action_ends_the_process_once() -> None:
+    cluster, member = lone()
+
+    def crash() -> None:
+        raise Crash("at a disk call")
+
+    member.do(lambda: (member.do(crash), crash()))
+    assert cluster.running == {}
 
 
 def test_a_crash_while_the_store_opens() -> None:
