@@ -53,7 +53,10 @@ PHRASES = {
         rf"if they are lost too, {_COMMAND} recover \S+ --accept-loss [^`]+`",
         r"if they are lost, give them up before you drop the region, with `[^`]+ recover [^`]+`",
     ),
-    Remedy.REMOVE: ("remove it from the ring if it is permanently gone",),
+    Remedy.REMOVE: (
+        "remove it from the ring if it is permanently gone",
+        r"start it, or remove\(\) it and rescue its directory",
+    ),
     Remedy.MOVE_ASIDE: ("move the data directory aside and keep it, then start again",),
     Remedy.MOVE_RING_ASIDE: (
         "move this ring's data directories aside, keep them, and restart its hosts",

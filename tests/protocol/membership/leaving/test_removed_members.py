@@ -19,6 +19,7 @@ from tests.protocol.membership.leaving.test_removals import (
     cut_off,
     is_gone,
     is_member,
+    removals,
     ring_of,
     why,
 )
@@ -209,6 +210,20 @@ def test_a_member_that_has_left_in_order_holds_no_removal_back():
     ring.kill(away)
     ring.leave(leaving)
     ring.cluster.run_until(lambda: is_gone(ring, away), 60, every=0.1)
+
+
+@pytest.mark.slow
+def test_a_member_that_starts_with_an_old_record_takes_no_leave_for_a_loss():
+    """It told the others that a member had been given up, so the dead one stayed for good."""
+    ring = ChangingRing(7, partitions=4, remove_after=60.0)
+    *ring.members, restarting, leaving, away = in_order(ring)
+    ring.kill(restarting)
+    ring.leave(leaving)
+    ring.kill(away)
+    ring.members.append(restarted := ring.back(restarting))
+    ring.cluster.run(3.0)
+    assert removals(restarted)._count_given_up(away.state.node_id) == 0
+    ring.cluster.run_until(lambda: is_gone(ring, away), 120, every=0.1)
 
 
 @pytest.mark.slow
