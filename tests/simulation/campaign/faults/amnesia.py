@@ -144,6 +144,9 @@ class DamagedLog(_Amnesia):
         # Without the mark of a clean stop, a log that lost its end is like one that a crash tore.
         if decode_mark(files.get(DIRECTORY / SYNCED, b""))[0] != engine.log.sequence:
             return False
+        # On a full disk, the restart has made no table, and the log still has the only identity.
+        if not any(path.name.startswith("table-") for path in files):
+            return False
         log = max(path for path in files if path.name.startswith("wal-"))
         how = self.random.choice(("flip", "cut", "lose"))
         if how == "flip":
