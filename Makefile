@@ -170,7 +170,7 @@ reworded: $(HAS)-test ## the protocol's tests and 50 seeds, with every error tex
 	@$(PY) -m tests.rewording
 
 mutants: $(HAS)-test ## take safeguards out one at a time: a checker or a test must miss each
-	@$(PY) -m tests.simulation.mutants
+	@$(PY) -m tests.simulation.mutants --only $(ONLY) --except $(EXCEPT)
 
 model: $(HAS)-test ## all orders of three events, for the table that decides which ring serves
 	@$(PY) -m tests.protocol.membership.joining.model

@@ -77,6 +77,15 @@ def test_a_stale_mutant_fails_by_name_and_the_others_are_played(monkeypatch, cap
         command.main(["no such thing"])
 
 
+def test_mutants_are_selected_by_the_folder_of_their_tests(monkeypatch, capsys):
+    monkeypatch.setattr(command, "MUTANTS", (mutant(), mutant("- 1", found_by="api/test_a.py")))
+    for selection in (["--only", "simulation", "--except"], ["--only", "--except", "api"]):
+        assert command.main(["--jobs", "1", *selection]) == 0
+        assert "1 of 1 mutants found" in capsys.readouterr().out
+    with pytest.raises(SystemExit, match="2"):
+        command.main(["--only", "misspelt"])
+
+
 @pytest.mark.slow
 def test_each_mutant_fits_its_function_and_names_what_finds_it():
     """So a change of the product shows a stale mutant at once, and not only in ``make mutants``."""

@@ -16,6 +16,7 @@ from tests.simulation.mutants.hunt import hunt
 from tests.simulation.mutants.indexes import INDEXES
 from tests.simulation.mutants.key_kinds import KEY_KINDS
 from tests.simulation.mutants.lost_writes import LOST_WRITES
+from tests.simulation.mutants.patch import Mutant
 from tests.simulation.mutants.promises import PROMISES
 from tests.simulation.mutants.shared_commits import SHARED_COMMITS
 from tests.simulation.mutants.split_rings import SPLIT_RINGS
@@ -44,15 +45,27 @@ MUTANTS: Final = (
 )
 
 
+def folder_of(mutant: Mutant) -> str:
+    """The folder of ``tests/`` that has the test or simulation which finds a mutant."""
+    folder, slash, _ = mutant.found_by.partition("/")
+    return folder if slash else "simulation"
+
+
 def main(arguments: list[str]) -> int:
     """The exit code: 0 when each mutant is found."""
     parser = argparse.ArgumentParser("python -m tests.simulation.mutants", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help="of mutants; all by default")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
+    parser.add_argument("--only", nargs="*", metavar="FOLDER", help="of the tests that find them")
+    parser.add_argument("--except", nargs="*", metavar="FOLDER", dest="others", default=[])
     options = parser.parse_args(arguments)
     if unknown := set(options.names) - {it.name for it in MUTANTS}:
         parser.error(f"no such mutant: {', '.join(sorted(unknown))}")
-    tasks = [(it,) for it in MUTANTS if not options.names or it.name in options.names]
+    named = [it for it in MUTANTS if not options.names or it.name in options.names]
+    folders = set(options.only or map(folder_of, named)).difference(options.others)
+    tasks = [(it,) for it in named if folder_of(it) in folders]
+    if not tasks:
+        parser.error("no mutant is found by the tests of these folders")
     failures = []
     for (mutant,), (is_found, detail) in results(hunt, tasks, options.jobs):
         sys.stdout.write(f"{'found ' if is_found else 'FAILED'}  {mutant.name}\n")
