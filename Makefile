@@ -110,9 +110,9 @@ programs: $(HAS)-dev $(if $(filter tests tests/servers,$(FOLDERS)),$(HAS)-server
 chaos: $(HAS)-dev ## the long tests, in which members are killed for minutes; SOAK=20 for hours
 	$(LONG_TESTS) $(call marked,chaos)
 
-# SUITES names some of tests/conformance/suites/.
+# SUITES names some of tests/conformance/suites/, and EXCEPT leaves some out.
 conformance: $(HAS)-dev ## other libraries' own tests, against our adapters on a real ring
-	@$(PY) -m tests.conformance $(SUITES)
+	@$(PY) -m tests.conformance $(SUITES) --except $(EXCEPT)
 
 everything: ## all tests and mutants, and fresh seeds; goes on after a failure
 	@.ci/run; usual=$$?; .ci/run --long && exit $$usual

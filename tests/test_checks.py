@@ -85,8 +85,8 @@ def test_the_two_parts_of_everything_have_each_check(tmp_path):
     by_hand = {"fuzz", "model", "nemesis", "newest", "nogil", "reworded"}
     steps = set(re.findall(r" s  make ([a-z-]+)", usual + long))
     assert targets - steps == no_checks | made_of_others | by_hand
-    parts, rests = (re.findall(rf"(\S+) {word}=(.*)", usual + long) for word in ("ONLY", "EXCEPT"))
-    assert sorted(parts) == sorted(rests)
+    parts = re.findall(r"(\S+) (?:ONLY|SUITES)=(.*)", usual + long)
+    assert sorted(parts) == sorted(re.findall(r"(\S+) EXCEPT=(.*)", usual + long))
 
 
 def git(folder: Path, *arguments: str) -> None:

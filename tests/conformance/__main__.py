@@ -76,10 +76,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.conformance", description=__doc__)
     parser.add_argument("suites", nargs="*", metavar="SUITE", help=", ".join(names()))
     parser.add_argument("--quick", action="store_true", help="only quick suites, no timed tests")
+    parser.add_argument("--except", nargs="*", metavar="SUITE", dest="others", default=[])
     arguments = parser.parse_args()
-    if unknown := set(arguments.suites) - set(names()):
+    if unknown := {*arguments.suites, *arguments.others} - set(names()):
         parser.error(f"no suite {', '.join(sorted(unknown))}: choose from {', '.join(names())}")
-    suites = {name: load(name).SUITE for name in arguments.suites or names()}
+    chosen = [name for name in arguments.suites or names() if name not in arguments.others]
+    suites = {name: load(name).SUITE for name in chosen}
     if arguments.quick and not arguments.suites:
         suites = {name: suite for name, suite in suites.items() if suite.quick}
     verdicts = []
