@@ -81,6 +81,8 @@ def main() -> int:
     if unknown := {*arguments.suites, *arguments.others} - set(names()):
         parser.error(f"no suite {', '.join(sorted(unknown))}: choose from {', '.join(names())}")
     chosen = [name for name in arguments.suites or names() if name not in arguments.others]
+    if not chosen:
+        parser.error("--except leaves no suite to run: name fewer suites there")
     suites = {name: load(name).SUITE for name in chosen}
     if arguments.quick and not arguments.suites:
         suites = {name: suite for name, suite in suites.items() if suite.quick}
