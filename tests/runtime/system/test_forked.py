@@ -178,18 +178,20 @@ SCRIPTS = {
         asyncio.run(main())
     """,
     "is forked while calls wait for their turn": """
+        from tests.support import lines
         async def main():
             async with dynamokv.DistributedKVStore([kv.address]) as store:
-                calls = [asyncio.ensure_future(store.put(f"k{n}", n)) for n in range(500)]
-                await asyncio.sleep(0)
-                assert len(store._session.running().calls) > 300
-                pid = os.fork()
-                if pid == 0:
-                    try:
-                        store.get("k").send(None)
-                    except dynamokv.ForkedError:
-                        os._exit(0)
-                    os._exit(1)
+                with lines.held(kv):  # so that no call is answered before the fork
+                    calls = [asyncio.ensure_future(store.put(f"k{n}", n)) for n in range(500)]
+                    await asyncio.sleep(0)
+                    assert len(store._session.running().calls) == 500
+                    pid = os.fork()
+                    if pid == 0:
+                        try:
+                            store.get("k").send(None)
+                        except dynamokv.ForkedError:
+                            os._exit(0)
+                        os._exit(1)
                 assert os.waitpid(pid, 0)[1] == 0
                 await asyncio.gather(*calls)
         asyncio.run(main())
