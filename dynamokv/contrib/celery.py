@@ -10,6 +10,8 @@ Rules:
     - The backend behaves like Celery's backend for Redis. So a chord stores its own copy of each
       part's result (``celery_chords``). Celery's base class would only count the parts, and read
       their results from the keys of their tasks.
+    - A chord's keys are deleted only after its body was sent, or was marked as failed. So if the
+      worker dies in between, the next delivery of its part finishes the chord again.
     - A caller's timeout bounds all reads and retries of its wait (``celery_waits``).
     - An exception that a signal handler raises, such as that of the soft time limit, propagates
       unchanged. It is not reported as a failure of the serializer or of a chord.
@@ -29,7 +31,7 @@ import operator
 import re
 import traceback
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
@@ -80,6 +82,10 @@ _KEYS_AT_ONCE: Final = 256
 enough to be read within a caller's deadline."""
 
 _is_storing: Final = ContextVar("is_storing", default=False)
+
+_failing: Final = ContextVar[tuple[tuple[str, Callable[[], None]], ...]]("failing", default=())
+"""The chords whose error callbacks this thread is running. Each has its id, and a function that
+ends the chord at once and releases its lock."""
 
 
 @contextmanager
@@ -448,6 +454,9 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
     def apply_chord(self, header_result_args: Any, body: Any, **options: Any) -> None:
         """Open a chord. Celery calls this before it sends the first part."""
         group_id = header_result_args[0]
+        for failing_id, end_now in _failing.get():
+            if failing_id == group_id:  # An error callback sends its own chord again.
+                end_now()
         self._chord(group_id).begin(self.app.GroupResult(*header_result_args))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
@@ -467,23 +476,16 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
 
     def _count_part(self, request: Any, state: str, result: Any) -> None:
         chord = self._chord(request.group)
-        body = partial(maybe_signature, request.chord, app=self.app)
-        try:
-            # ``note`` records the part, and returns whether the chord may be complete.
-            if not chord.note(Part(str(request.id), request.group_index, state, result)):
-                return
-            while not self._finish(chord, body()):
+        # ``note`` records the part, and returns whether the chord may be complete, or has expired.
+        if chord.note(Part(str(request.id), request.group_index, state, result)):
+            while not self._finish(chord, maybe_signature(request.chord, app=self.app)):
                 log.warning("the lock of chord %s was lost, and is taken again", request.group)
-        except ChordError as error:
-            # The chord's lock has been released by now. That is necessary, because an error
-            # callback may send the chord again, which takes the lock.
-            log.exception("Chord %r raised: %r", request.group, error)
-            self.chord_error_from_stack(body(), error)
 
     def _finish(self, chord: Chord, body: Any) -> bool:
-        """If the chord is complete, send its body and delete its keys. Returns False if the chord's
-        lock was lost before that, so that the caller tries again."""
-        with chord.locked() as lock:
+        """If the chord is complete or has expired, send or fail its body, and then delete its keys.
+        Returns False if the chord's lock was lost before that, so that the caller tries again."""
+        with ExitStack() as locked:
+            lock = locked.enter_context(chord.locked())
             try:
                 results = _joined(chord)
                 if results is None:
@@ -491,13 +493,40 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
                 if not lock.held:
                     return False
                 self._send(body, results)
-            except ChordError:
+            except ChordError as error:
                 if not lock.held:
                     return False
-                _end(chord)
-                raise
+                log.exception("Chord %r raised: %r", chord.id, error)
+                if self._fail(chord, body, error, unlock=locked.close):
+                    return True
+                if not lock.held:
+                    return False
             _end(chord)
             return True
+
+    def _fail(self, chord: Chord, body: Any, error: ChordError, unlock: Callable[[], None]) -> bool:
+        """Run the body's error callbacks, and mark the body as failed. Returns whether a callback
+        has sent the chord again. That needs the lock and an empty log, so the failed chord has
+        then been ended already."""
+        has_ended = False
+
+        def end_now() -> None:
+            nonlocal has_ended
+            if not has_ended:
+                # Celery marks the body only after the callbacks, and the worker may die before.
+                for task in tasks_of(body.freeze()):
+                    task.backend.mark_as_failure(task.id, error)
+                _end(chord)
+                has_ended = True
+                unlock()
+
+        outer = _failing.get()
+        try:
+            _failing.set((*outer, (chord.id, end_now)))
+            self.chord_error_from_stack(body, error)
+        finally:
+            _failing.set(outer)
+        return has_ended
 
     def _send(self, body: Any, results: list[Any]) -> None:
         # Celery 5.7 waits between its attempts to publish a callback.

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -182,6 +183,33 @@ def test_a_part_whose_worker_dies_at_any_step_is_completed_by_its_next_delivery(
         assert shop.bodies in ([[["a", "b"]], []] if sent else [[["a", "b"]]]), step
     assert step >= 6
     assert not shop.errors
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["a part fails", "it expires", "it is sent again"])
+def test_the_body_of_a_failed_chord_fails_wherever_its_worker_dies(shop, node, monkeypatch, cause):
+    """The chord's keys were deleted first, so the body stayed pending."""
+
+    def send_again(request, error, traceback):
+        shop.errors.append(error)
+        shop.app.backend.apply_chord((result.parent.id, result.parent.results), None)
+
+    if cause == "it is sent again":
+        monkeypatch.setattr(shop.on_error, "run", send_again)
+    for step in count():
+        shop.errors.clear()
+        result, (first, last) = shop.chord(shop.fail.s(1), shop.quiet.s(2))
+        shop.run(first)
+        if cause == "it expires":
+            lost = [key for key in keys_of(node, result) if ".sent" not in key]
+            node.atomic("celery").batch_delete(lost)
+        with pytest.MonkeyPatch.context() as patch, suppress(Killed):
+            kill_at(patch, step)
+            shop.run(last)
+            break
+        shop.run(last)
+        assert (result.state, bool(shop.errors)) == (states.FAILURE, True), step
+    assert (step >= 6, result.state, len(shop.errors)) == (True, states.FAILURE, 1)
 
 
 @pytest.mark.sampled
