@@ -12,9 +12,9 @@ fresh names, and then switches to them by one write. An entry has these atomic k
 A *sweep* lists labels, and deletes the parts of the entries that were replaced. To *extend* parts
 is to give them a later expiry. A write has these steps::
 
-    parts -> lease -> pending label -> extend the parts -> head -> label -> end the lease -> sweep
+    lease -> parts -> pending label -> extend the parts -> head -> label -> end the lease -> sweep
 
-An entry that expires soon needs no lease, pending label or extension. A *pending* label is written
+An entry that expires soon needs no pending label or extension. A *pending* label is written
 before the head, and is marked by a negative number of parts. In the answer to a read, ``applied``
 says that the key has a value. The calls are generators that yield requests, and receive their
 replies. The third argument of ``ask`` is a timeout, and None stands for the bucket's.
@@ -27,8 +27,12 @@ Rules:
       are changed after the head. So a call that stops at any step leaves a head whose parts last as
       long as it does. A reader extends parts that would still expire too early.
     - Until all parts are written, they have a short time to live. So a writer that is killed
-      usually leaves nothing behind. Before a writer extends the parts, it takes a lease and writes
-      a pending label, by which a sweep can find them.
+      usually leaves nothing behind. Before a writer extends the parts, it writes a pending label,
+      by which a sweep can find them.
+    - While the lease exists, the parts neither expire nor are swept. So ``commit`` stores the head
+      in a transaction that checks the lease. A writer that was paused for too long then fails, and
+      the old value stays. A cached function stores its head without that check: the head replaces
+      no value, and a head without parts is only a miss.
     - A write that ends before its label is rolled back (``abandoned.py``).
     - If the head of a cache entry never expires, its parts still do, unless reads renew them. The
       reason is that a write of a small value does not notice that it replaces a head. Parts without
@@ -64,11 +68,14 @@ from dynamokv.api.large import heads
 from dynamokv.api.large.abandoned import AbandonedParts
 from dynamokv.api.large.heads import KINDS, PARTS_BUCKET, Head, head_in
 from dynamokv.api.listings.listing import Pages
+from dynamokv.api.plumbing.atomic_request import FenceRefusal
 from dynamokv.api.plumbing.calls import Call, Key, Scope
 from dynamokv.api.plumbing.concurrent_calls import together
 from dynamokv.api.plumbing.replies import lacks_room
 from dynamokv.api.plumbing.sessions.access import Access
 from dynamokv.api.serializers.values import CBOR
+from dynamokv.api.transactions.commit import run_step
+from dynamokv.api.transactions.workspace import Workspace
 from dynamokv.errors import (
     DynamoKVError,
     Indeterminate,
@@ -82,7 +89,7 @@ from dynamokv.util import gil
 from dynamokv.util.durations import Duration
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import VALUE, Action
+from dynamokv.wire.messages.atomic import NO_TOKEN, VALUE, Action
 
 type _NamedParts = Sequence[tuple[str, memoryview]]
 
@@ -157,7 +164,7 @@ class LargeEntries:
 
         Args:
             commit: is called with the head, and writes it to the key if the write's condition
-                holds.
+                holds. If the head may replace a value, this must call the method ``commit``.
             stand_in: the first bytes of the head. An earlier release that knows no parts decodes
                 them as the value.
             is_lasting: without a ``ttl``, the parts stay even if nobody reads them.
@@ -171,22 +178,24 @@ class LargeEntries:
         first_ttl = min(lifetime or UNCOMMITTED_SECONDS, UNCOMMITTED_SECONDS)
         parts_end_ms = self._scope.clock.wall_ms() + lifetime * 1000 if lifetime else 0
         self._note_as_large(key)
-        sent: list[str] = []  # the keys that a rollback has to delete
+        lease = _lease_name(token)
+        sent = [lease]  # the keys that a rollback has to delete
         is_head_sent = has_label = False
         try:
+            # The lease is written first, so it expires before any part. It is never evicted.
+            yield from atomic_calls.write(self._parts.evicting(False), lease, None, ttl=first_ttl)
             for group in _groups(named_parts):
                 sent += [name for name, _ in group]
                 yield from self._put_parts(group, first_ttl)
-            if needs_lease := first_ttl != lifetime:  # the parts have yet to get their full time
-                sent += [self.label_name(key, head), _lease_name(token)]
+            if first_ttl != lifetime:  # the parts have yet to get their full time
+                sent += [self.label_name(key, head)]
                 yield from self._prepare(key, head, lifetime)
             is_head_sent = True
             outcome = yield from commit(head.content(stand_in))
             with _ignoring_outages():
                 yield from self._write_label(key, head, lifetime)
                 has_label = True
-                if needs_lease:
-                    yield from self._release(token, named_parts, lifetime)
+                yield from atomic_calls.delete(self._parts, lease)
         except DynamoKVError as error:
             if lacks_room(error) and not (is_head_sent and isinstance(error, Indeterminate)):
                 # The ring may be full of these parts, or of earlier ones, so delete them at once.
@@ -208,6 +217,70 @@ class LargeEntries:
         if is_current and self._needs_renewal(head, found.expires_ms, parts_end_ms):
             yield from self.renew(key, head, found.expires_ms)
         return outcome
+
+    def commit(
+        self,
+        key: Key,
+        content: bytes,
+        *,
+        version: int,
+        ttl_ms: int,
+        timeout: Duration | None = None,
+        kept_expiry_ms: int | None = None,
+    ) -> Call[m.AtomicDone]:
+        """Store ``content``, the head that ``write`` has made, if the key has this version.
+
+        Args:
+            kept_expiry_ms: if given, the head keeps the expiry of the value that it replaces, and
+                is stored only if that expiry is still this one.
+
+        Raises:
+            Overloaded: the write's lease has expired. Nothing was written.
+        """
+        head = head_in(content)
+        assert head is not None
+        name = self._scope.name(key)
+        lease = self._parts.name(_lease_name(head.token))
+        budget_ms = self._scope.budget_of(timeout)
+        request = m.AtomicRequest(
+            id=0,
+            version=0,
+            budget_ms=budget_ms,
+            names=[name],
+            action=Action.WRITE,
+            content=content,
+            expected=version,
+            ttl_ms=ttl_ms,
+            keeps_expiry=kept_expiry_ms is not None,
+            token=NO_TOKEN,
+            again=False,
+        )
+
+        # The transaction locks the key, checks the lease again, and then commits. A sweep reads the
+        # key after the lease has expired. That read sees the head, or aborts the transaction.
+        def step(space: Workspace) -> tuple[m.AtomicDone, Workspace]:
+            if not space[lease].content:
+                raise Overloaded(
+                    "the write of a large entry took so long that its parts may be gone: nothing "
+                    "was written. Repeat the call"
+                )
+            if kept_expiry_ms is not None and space[name].expires_ms != kept_expiry_ms:
+                found, _ = space.decide(request._replace(action=Action.READ))
+                return found._replace(applied=False), space
+            done, after = space.decide(request)
+            if after is not None:
+                space.writes[name] = after
+            return done, space
+
+        try:
+            done, space = yield from run_step(self._scope, budget_ms, step)
+        except FenceRefusal:
+            raise UsageError(
+                f"the bucket {self._scope.bucket!r} has indexes or feeds, which take no large "
+                "entry, so nothing was written: use another bucket"
+            ) from None
+        # The version in ``done`` is provisional.
+        return done._replace(version=space.versions[name]) if done.applied else done
 
     def extend(self, head: Head, expires_ms: int) -> Call[bool]:
         """Let the parts stay at least until ``expires_ms``. Call this before the head gets that
@@ -293,9 +366,8 @@ class LargeEntries:
         return count < 0
 
     def _prepare(self, key: Key, head: Head, seconds: float | None) -> Call[None]:
-        """Give the parts their full time to live, under a lease and a pending label."""
+        """Give the parts their full time to live, under a pending label."""
         scope = self._parts.evicting(head.is_evictable)
-        yield from atomic_calls.write(scope, _lease_name(head.token), None, ttl=UNCOMMITTED_SECONDS)
         # A negative count marks the label as pending.
         pending = [key, head.token, -head.parts]
         yield from atomic_calls.write(scope, self.label_name(key, head), pending, ttl=seconds)
@@ -308,14 +380,6 @@ class LargeEntries:
             # makes ``write`` delete the other parts at once.
             error.no_room = head.is_evictable
             raise error
-
-    def _release(self, token: bytes, parts: _NamedParts, seconds: float | None) -> Call[None]:
-        """End the lease of a write."""
-        if not (yield from atomic_calls.delete(self._parts, _lease_name(token))):
-            # The lease is gone: this process was paused for longer than it lasts. A sweep may have
-            # deleted the parts meanwhile, so store them again.
-            for group in _groups(parts):
-                yield from self._put_parts(group, seconds)
 
     def _touch(self, names: Sequence[str], seconds: float | None) -> Call[bool]:
         """Set the time to live of parts. Returns whether all of them exist."""

@@ -9,6 +9,7 @@ the version that was read. So a large entry changes as atomically as a small one
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from dynamokv import limits
@@ -94,21 +95,20 @@ class _LargeAttempts(Attempts):
         self, content: bytes, version: int, ttl_ms: int, keeps_expiry: bool
     ) -> Call[AtomicDone]:
         """Store the parts, and then the head if the key still has this version."""
-        ask = super()._ask
-        found = yield from ask(Action.READ)
+        found = yield from super()._ask(Action.READ)
         if found.version != version:
             return found._replace(applied=False)
         # The parts must last as long as the head. So if the head keeps the expiry of an existing
         # value, they get the time that is left. ``found.applied`` says that the key has a value,
         # and 0 means no expiry.
         seconds = ttl_ms / 1000
-        if keeps_expiry and found.applied:
-            left_ms = found.expires_ms and max(1, found.expires_ms - self._scope.clock.wall_ms())
+        kept_ms = found.expires_ms if keeps_expiry and found.applied else None
+        if kept_ms is not None:
+            left_ms = kept_ms and max(1, kept_ms - self._scope.clock.wall_ms())
             seconds = left_ms / 1000
-
-        def commit(head: bytes) -> Call[AtomicDone]:
-            return ask(Action.WRITE, head, version, ttl_ms, keeps_expiry)
-
+        commit = partial(
+            self._large.commit, self._key, version=version, ttl_ms=ttl_ms, kept_expiry_ms=kept_ms
+        )
         data = content[len(VALUE) :]
         # A release that knows no parts reads the head as the value None (``heads.NONE``).
         # With ``is_lasting``, parts without an expiry stay even if nobody reads them.

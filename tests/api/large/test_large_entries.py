@@ -4,9 +4,10 @@ import hashlib
 import io
 import tracemalloc
 import zlib
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import count
 
-import cbor2
 import pytest
 
 import dynamokv
@@ -18,6 +19,7 @@ from dynamokv.api.large.calls import LargeEntries
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import Action, calls_of
+from dynamokv.wire.schema import is_write
 from tests.documents import ROOT
 from tests.support.handles import scope_of, session_of
 from tests.support.interruptions import skip_time
@@ -59,12 +61,25 @@ def before(monkeypatch, method, action):
     """Run an action before the next call of a method of ``LargeEntries``."""
     real = getattr(LargeEntries, method)
 
-    def once(*arguments):
+    def once(*arguments, **options):
         monkeypatch.setattr(LargeEntries, method, real)
         action()
-        return real(*arguments)
+        return real(*arguments, **options)
 
     monkeypatch.setattr(LargeEntries, method, once)
+
+
+def between_writes(kv, action):
+    """Call ``action`` before each write that a client sends, with the number of that write."""
+    session, points = session_of(kv), count()
+    real = session.call_all
+
+    def call_all(requests):
+        if any(map(is_write, requests)):
+            action(next(points))
+        return real(requests)
+
+    session.call_all = call_all
 
 
 def kill():
@@ -102,25 +117,41 @@ def test_a_reader_that_is_overtaken_follows_the_new_head(ring, monkeypatch):
     assert bucket_at(ring[2]).get("key") == B
 
 
-@pytest.mark.parametrize("step", ["_write_label", "sweep", "_release"])
+@pytest.mark.parametrize("step", ["_write_label", "sweep", "commit"])
 def test_of_two_writers_one_entry_stays(ring, monkeypatch, step):
     before(monkeypatch, step, lambda: bucket_at(ring[1]).put("key", B))
     bucket_at(ring[0]).put("key", A)
-    assert bucket_at(ring[2]).get("key") == B
+    assert bucket_at(ring[2]).get("key") == (A if step == "commit" else B)
     assert len(list(parts_of(ring).keys("part:"))) == 3
 
 
-@pytest.mark.parametrize("seconds", [0, 3600], ids=["overtaken", "paused"])
-def test_a_write_survives_a_sweep_just_before_its_head(ring, seconds):
-    def commit(head):
-        skip_time(ring[0], seconds)
-        bucket_at(ring[1]).put("key", TEXT)
-        assert len(list(parts_of(ring).keys("part:"))) == (1 if seconds else 4)
-        return atomic_calls.ask(scope_of(bucket), "key", None, Action.WRITE, head)
+@pytest.mark.parametrize("ttl", [None, 300])
+def test_a_writer_that_is_paused_at_any_step_keeps_the_old_value_or_stores_its_own(ttl):
+    """A sweep deleted the parts, the head replaced the old value, and a read deleted the head."""
+    for point in count():
+        with Ring(1, partitions=8) as ring:
+            kv, other = ring.client(), bucket_at(ring[0])
+            other.put("key", "old")
+            seen = []
 
-    bucket = bucket_at(ring[0])
-    bucket._run(bucket._large.write("key", cbor2.dumps(A), None, commit, heads.NONE))
-    assert (bucket.get("key") == A, len(ttls(ring))) == (True, OF_ONE_ENTRY)
+            def pause(other=other, seen=seen, ring=ring):
+                skip_time(ring[0], 3600)
+                other.sweep()
+                seen.append(other.get("key"))
+
+            def read(other=other, seen=seen):
+                if seen:
+                    seen.append(other.get("key"))
+
+            between_writes(kv, lambda at, point=point: pause() if at == point else read())
+            with suppress(dynamokv.Overloaded):
+                bucket_at(kv).put("key", TEXT, ttl=ttl)
+            if not seen:
+                break
+            read()
+            # If the head was stored before the pause, an entry with a ttl has expired in it.
+            assert set(seen) <= ({None} if ttl and seen[0] is None else {"old", TEXT}), point
+    assert point > 3
 
 
 def test_a_write_whose_parts_have_expired_keeps_the_old_value(ring, monkeypatch):
@@ -249,7 +280,8 @@ def test_the_parts_of_a_write_that_an_outage_has_failed_go_when_it_ends(ring):
 def test_the_parts_of_a_cancelled_write_go_at_once_and_late_ones_too(ring):
     bucket = bucket_at(ring[0])
     write = bucket._large.write("key", A, None, None, heads.NONE)
-    *early, late = (it._replace(budget_ms=1000) for it in calls_of(next(write)))
+    parts = write.send(session_of(bucket).call(next(write)))  # The lease comes first.
+    *early, late = (it._replace(budget_ms=1000) for it in calls_of(parts))
     session_of(bucket).call_all(early)
     write.close()
     ring.advance(0.2)
