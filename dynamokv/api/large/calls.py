@@ -23,9 +23,10 @@ Rules:
     - Parts never change. So a reader either gets the whole value of one write, or finds a part
       missing. In that case it follows the key's new head, if there is one. Otherwise it deletes the
       broken head, so that ``add`` finds the key free.
-    - If the expiry moves later, the parts are changed before the head. If it moves earlier, they
-      are changed after the head. So a call that stops at any step leaves a head whose parts last as
-      long as it does. A reader extends parts that would still expire too early.
+    - A head keeps the expiry that it was written with. To change the expiry, ``expire`` writes the
+      whole entry again, with new parts. If it changed the parts in place, two concurrent calls
+      could leave the head with the expiry of one, and the parts with that of the other. Release
+      0.9.0 does change them in place, so a reader extends parts that would expire too early.
     - Until all parts are written, they have a short time to live. So a writer that is killed
       usually leaves nothing behind. Before a writer extends the parts, it writes a pending label,
       by which a sweep can find them.
@@ -54,7 +55,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from math import inf
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -299,35 +299,39 @@ class LargeEntries:
     def expire(self, key: Key, ttl_ms: int, timeout: Duration | None) -> Call[bool]:
         """Set the expiry of an entry of any size. Returns whether it exists."""
         scope = self._scope
-        version = 0
-        extended = None  # the head whose parts this call has given the new expiry
-        for _ in range(EXPIRE_ATTEMPTS_MAX):
+        began_ms = scope.clock.wall_ms()
+        for attempt in range(EXPIRE_ATTEMPTS_MAX):
             # The ring sets the expiry of a small value at once. It sets that of a head only if the
-            # request names the head's version, so the first attempt just fetches the head.
-            done = yield from ask(
-                scope, key, timeout, Action.TOUCH, expected=version, ttl_ms=ttl_ms
+            # request names the head's version, so this request just fetches a head.
+            found = yield from ask(scope, key, timeout, Action.TOUCH, expected=0, ttl_ms=ttl_ms)
+            if not (head := head_in(found.content)):
+                return found.applied
+            if not (data := (yield from self._read(key, head, found.expires_ms))):
+                yield from self.whole(key, found)  # deletes the head, unless it was replaced
+                continue
+            if not ttl_ms and not found.expires_ms:
+                return True
+            # A concurrent call with the same ttl may have won. Its expiry then serves both calls.
+            if (
+                attempt
+                and ttl_ms
+                and began_ms <= found.expires_ms - ttl_ms <= scope.clock.wall_ms()
+            ):
+                return True
+            large = LargeEntries(self._session, scope.evicting(head.is_evictable))
+            commit = partial(
+                large.commit, key, version=found.version, ttl_ms=ttl_ms, timeout=timeout
             )
-            if not (head := head_in(done.content)):
-                return done.applied
-            if done.applied:
-                break
-            version = done.version
-            seconds = _lifetime(head, ttl_ms / 1000)
-            # A later expiry goes to the parts first. None is "never".
-            if (seconds or inf) > (self._ttl_of_parts(head, done.expires_ms) or inf):
-                yield from self._write_label(key, head, seconds)
-                yield from self._touch(part_names(head.token, head.parts), seconds)
-                extended = head
-        else:
-            raise Overloaded(
-                f"other writers replaced a large entry during each of {EXPIRE_ATTEMPTS_MAX} "
-                "attempts to set its expiry: nothing was changed. Repeat the call"
+            stand_in = heads.stand_in_of(found.content)
+            write = large.write(
+                key, data, ttl_ms / 1000, commit, stand_in, is_lasting=head.is_lasting
             )
-        if head != extended:
-            yield from self.renew(key, head, done.expires_ms)
-        # The read extends the parts again if a concurrent call has set a later expiry.
-        found = yield from ask(scope, key, timeout, Action.READ)
-        return (yield from self.whole(key, found)).applied
+            if (yield from write).applied:
+                return True
+        raise Overloaded(
+            f"other writers replaced a large entry during each of {EXPIRE_ATTEMPTS_MAX} "
+            "attempts to set its expiry: nothing was changed. Repeat the call"
+        )
 
     def renew(self, key: Key, head: Head, expires_ms: int) -> Call[None]:
         """Let the parts stay for as long as a head that has this expiry."""

@@ -105,6 +105,11 @@ def head_in(content: bytes) -> Head | None:
     return head if is_valid else None
 
 
+def stand_in_of(content: bytes) -> bytes:
+    """The stand-in of a valid head."""
+    return content[len(KIND) : -len(HEAD_TRAILER) - HEAD_FIELDS.size]
+
+
 def split(data: bytes, token: bytes, *, is_lasting: bool) -> tuple[Head, list[memoryview]]:
     """The head and the parts of an encoded value of at most ``BYTES_MAX``."""
     payload = min(data, zlib.compress(data, 1), key=len) if _shrinks(data) else data

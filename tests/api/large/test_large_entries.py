@@ -16,7 +16,9 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.large import calls, heads
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.large.calls import LargeEntries
+from dynamokv.api.large.updates import change_entry
 from dynamokv.contrib.cachelib import DynamoKVCache
+from dynamokv.records.part_names import part_names
 from dynamokv.testing import Ring
 from dynamokv.wire.messages.atomic import Action, calls_of
 from dynamokv.wire.schema import is_write
@@ -69,15 +71,20 @@ def before(monkeypatch, method, action):
     monkeypatch.setattr(LargeEntries, method, once)
 
 
-def between_writes(kv, action):
-    """Call ``action`` before each write that a client sends, with the number of that write."""
+def between_writes(kv, action, after=lambda: None):
+    """Call ``action`` before each write that a client sends, with the number of that write. Call
+    ``after`` behind each write but a transaction's hold, which a read of its key would undo."""
     session, points = session_of(kv), count()
     real = session.call_all
 
     def call_all(requests):
-        if any(map(is_write, requests)):
-            action(next(points))
-        return real(requests)
+        if not any(map(is_write, requests)):
+            return real(requests)
+        action(next(points))
+        replies = real(requests)
+        if getattr(requests[0], "action", None) != Action.HOLD:
+            after()
+        return replies
 
     session.call_all = call_all
 
@@ -222,6 +229,76 @@ def test_the_parts_follow_the_expiry_of_their_head(ring):
     for ttl, expected in ((9000, 9005), (None, calls.UNREAD_SECONDS), (10, 15)):
         assert bucket.expire("key", ttl)
         assert ttls(ring) == [pytest.approx(expected, abs=1)] * 2
+
+
+RIVALS = {
+    "two expiries": (TEXT, lambda it: it.expire("key", 9000), lambda it: it.expire("key", 1000)),
+    "large": (TEXT, lambda it: append(it, TEXT), lambda it: it.expire("key", 9000)),
+    "growing": ("small", lambda it: append(it, TEXT), lambda it: it.expire("key", 9000)),
+}
+
+
+def append(bucket, text):
+    change_entry(bucket, "key", lambda value: (value + text, None))
+
+
+@pytest.mark.parametrize("name", RIVALS)
+def test_a_call_that_is_overtaken_and_then_stops_leaves_parts_that_last(name):
+    """The head had the expiry of one call, and the parts the earlier expiry of the other."""
+    value, call, rival = RIVALS[name]
+
+    def has_ended(point):
+        with Ring(1, partitions=8) as ring:
+            kv, other = ring.client(), bucket_at(ring[0])
+            other.put("key", value, ttl=3000)
+            plain, rivals = ring[0].atomic("cache"), []
+
+            def check():
+                """What a kill would leave. A read of the entry would repair it."""
+                read = atomic_calls.ask(scope_of(plain), "key", None, Action.READ)
+                found = plain._run(read)
+                if head := heads.head_in(found.content):
+                    lives = [parts_of(ring).read(it).ttl for it in part_names(*head[:2])]
+                    assert min(lives) >= other.read("key").ttl, point
+
+            def step(at):
+                if at == point:
+                    rivals.append(rival(other))
+
+            between_writes(kv, step, after=check)
+            call(bucket_at(kv))
+            assert other.get("key") == (value if name == "two expiries" else value + TEXT)
+            if rivals and name != "two expiries":
+                assert other.read("key").ttl > 8000
+            return not rivals
+
+    assert next(filter(has_ended, count())) > 3
+
+
+def test_a_new_expiry_keeps_the_kind_of_an_entry(ring):
+    def stored():
+        read = atomic_calls.ask(scope_of(bucket), "key", None, Action.READ)
+        content = bucket._run(read).content
+        return heads.head_in(content)._replace(token=b""), heads.stand_in_of(content)
+
+    bucket = bucket_at(ring[0], is_lasting=True)
+    bucket.evicting.put("key", TEXT, ttl=30)
+    first = stored()
+    assert bucket.expire("key", 9000)
+    assert (stored(), first[0].is_evictable, first[1]) == (first, True, heads.NONE)
+
+
+def test_concurrent_calls_with_the_same_ttl_share_one_write(ring, monkeypatch):
+    bucket, versions = bucket_at(ring[0]), []
+    bucket.put("key", TEXT, ttl=30)
+
+    def overtake():
+        bucket_at(ring[1]).expire("key", 9000)
+        versions.append(bucket.read("key").version)
+
+    before(monkeypatch, "commit", overtake)
+    assert bucket.expire("key", 9000)
+    assert ([bucket.read("key").version], len(ttls(ring))) == (versions, 2)
 
 
 def test_without_an_expiry_parts_stay_while_they_are_read_or_if_they_are_no_cache(
