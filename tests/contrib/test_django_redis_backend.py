@@ -69,7 +69,14 @@ def before_next_write(monkeypatch, cache, interfere):
             pending.pop()()
         return ask(used, key, timeout, action, *arguments, **named)
 
+    def committing(*arguments, **named):
+        if pending:
+            pending.pop()()
+        return commit(*arguments, **named)
+
+    commit = cache._bucket._large.commit  # stores the head of a large entry
     monkeypatch.setattr(calls, "ask", interfering)
+    monkeypatch.setattr(cache._bucket._large, "commit", committing)
 
 
 # --- atomicity ------------------------------------------------------------------------------------
