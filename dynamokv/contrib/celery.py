@@ -31,7 +31,7 @@ import operator
 import re
 import traceback
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
@@ -124,6 +124,9 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
     expires when none of its header's tasks has ended for ``result_expires``. If one of them ends
     within a day after that, the chord's body fails with ``ChordError``. With Redis, the body would
     stay pending.
+
+    A failed chord is locked while the error callbacks of its body run. A callback may send the same
+    chord again, but must not wait for another thread or process to do so.
 
     Args:
         app: the Celery application. ``result_backend_transport_options["dynamokv"]`` may hold
@@ -485,7 +488,7 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
         """If the chord is complete or has expired, send or fail its body, and then delete its keys.
         Returns False if the chord's lock was lost before that, so that the caller tries again."""
         with ExitStack() as locked:
-            lock = locked.enter_context(chord.locked())
+            lock = locked.enter_context(_locked(chord))
             try:
                 results = _joined(chord)
                 if results is None:
@@ -497,10 +500,10 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
                 if not lock.held:
                     return False
                 log.exception("Chord %r raised: %r", chord.id, error)
-                if self._fail(chord, body, error, unlock=locked.close):
+                # A callback that has outlasted the lock must not run again. The chord's keys then
+                # stay until they expire, because someone else may be using them.
+                if self._fail(chord, body, error, unlock=locked.close) or not lock.held:
                     return True
-                if not lock.held:
-                    return False
             _end(chord)
             return True
 
@@ -543,6 +546,13 @@ def _raise_interrupt(error: Exception) -> None:
     serializer's errors the traceback of the exception that they replace."""
     replaced = error.__context__ if isinstance(error, (DecodeError, EncodeError)) else None
     raise_interrupt(replaced or error)
+
+
+@contextmanager
+def _locked(chord: Chord) -> Iterator[dynamokv.Lock]:
+    """Hold a chord's lock. Losing it raises no error, so check ``held`` before each step."""
+    with suppress(dynamokv.LockLost), chord.locked() as lock:
+        yield lock
 
 
 def _joined(chord: Chord) -> list[Any] | None:

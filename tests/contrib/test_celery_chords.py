@@ -284,12 +284,39 @@ def test_an_outage_ends_the_wait_for_the_lock(shop, monkeypatch):
         shop.chord(shop.echo.s(1), shop.echo.s(2))
 
 
-def test_a_worker_that_has_lost_the_lock_looks_again(shop, monkeypatch):
-    _, parts = shop.chord(shop.echo.s(1), shop.echo.s(2))
-    answers = [True, False]
-    monkeypatch.setattr(dynamokv.Lock, "held", property(lambda _: answers.pop()))
-    shop.finish(*parts)
-    assert (answers, shop.bodies) == ([], [[1, 2]])
+def test_a_worker_that_has_lost_the_lock_looks_again(shop, caplog):
+    result, parts = shop.chord(shop.echo.s(1), shop.echo.s(2))
+    with pytest.MonkeyPatch.context() as patch:
+        lose_locks(patch)
+        shop.finish(*parts)
+    assert (shop.bodies, shop.errors) == ([[1, 2]], [])
+    assert [it.state for it in result.parent.results] == [states.SUCCESS] * 2
+    assert "was lost, and is taken again" in caplog.text
+
+
+def lose_locks(monkeypatch):
+    """Each lock counts as lost, until the block of one of them has ended."""
+    leave = dynamokv.Lock.__exit__
+
+    def leave_lost(lock, *error):
+        monkeypatch.undo()
+        leave(lock, *error)
+        raise dynamokv.LockLost("the lock was lost")
+
+    monkeypatch.setattr(dynamokv.Lock, "held", False)
+    monkeypatch.setattr(dynamokv.Lock, "__exit__", leave_lost)
+
+
+def test_an_error_callback_that_outlasts_the_lock_runs_once(shop, monkeypatch):
+    def slow_callback(request, error, traceback):
+        shop.errors.append(error)
+        lose_locks(patch)
+
+    monkeypatch.setattr(shop.on_error, "run", slow_callback)
+    result, parts = shop.chord(shop.fail.s(1), shop.quiet.s(2))
+    with pytest.MonkeyPatch.context() as patch:
+        shop.finish(*parts)
+    assert (result.state, len(shop.errors)) == (states.FAILURE, 1)
 
 
 @pytest.mark.slow
