@@ -297,7 +297,9 @@ class LargeEntries:
         return True
 
     def expire(self, key: Key, ttl_ms: int, timeout: Duration | None) -> Call[bool]:
-        """Set the expiry of an entry of any size. Returns whether it exists."""
+        """Set the expiry of an entry of any size. Returns whether it exists. If the ring has no
+        room to write a large entry again, the call deletes an evictable one, and raises
+        ``Overloaded`` for any other."""
         scope = self._scope
         began_ms = scope.clock.wall_ms()
         for attempt in range(EXPIRE_ATTEMPTS_MAX):
@@ -326,8 +328,16 @@ class LargeEntries:
             write = large.write(
                 key, data, ttl_ms / 1000, commit, stand_in, is_lasting=head.is_lasting
             )
-            if (yield from write).applied:
-                return True
+            try:
+                if (yield from write).applied:
+                    return True
+            except Overloaded as error:
+                if not (error.no_room and head.is_evictable):
+                    raise
+                # A cache has no room for the second copy, so evict the entry: a write without
+                # content deletes it. The next attempt finds the key empty, unless it was replaced.
+                yield from ask(scope, key, timeout, Action.WRITE, expected=found.version)
+                yield from self.sweep(key)
         raise Overloaded(
             f"other writers replaced a large entry during each of {EXPIRE_ATTEMPTS_MAX} "
             "attempts to set its expiry: nothing was changed. Repeat the call"

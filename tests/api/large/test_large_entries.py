@@ -479,3 +479,18 @@ def test_a_plain_read_of_a_large_entry_is_refused(ring, evicts):
     assert large.get("k") == A
     assert large.read("k").ttl == pytest.approx(100, abs=10)
     assert ("k" in plain, [*plain.keys()], plain.clear()) == (True, ["k"], 1)
+
+
+@pytest.mark.parametrize("evict", [True, False])
+def test_a_new_expiry_without_room_for_a_second_copy_evicts_the_entry_or_is_refused(evict):
+    value = hashlib.shake_128(b"c").digest(5_000_000)
+    with dynamokv.join(partitions=2, memory_bytes_max="32MiB") as kv:
+        bucket = bucket_at(kv)
+        (bucket.evicting if evict else bucket).put("k", value, ttl=60)
+        kv.atomic("records").batch_put({f"{n}": value[:500_000] for n in range(48)})
+        if evict:
+            assert (bucket.expire("k", 600), bucket.get("k")) == (False, None)
+        else:
+            with pytest.raises(dynamokv.Overloaded, match="full"):
+                bucket.expire("k", 600)
+            assert (bucket.get("k") == value, bucket.read("k").ttl <= 60) == (True, True)

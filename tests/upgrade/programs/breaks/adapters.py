@@ -1,6 +1,7 @@
 """The rows about Django, Flask and the other libraries."""
 
 from contextlib import contextmanager
+from random import Random
 
 from tests.support.ports import free_addresses
 from tests.upgrade.programs.breaks.rows import expect, member, row
@@ -71,6 +72,17 @@ def django_misplaced_option(app, stepped):
     with django_caches(default=ring | ({"OPTIONS": option} if stepped else option)) as caches:
         caches["default"].set("home", "<html>")
         expect(caches["default"].get("home"), "<html>")
+
+
+@row("Overloaded", "full")
+def large_expiry(_, stepped):
+    report = Random(0).randbytes(5_000_000)
+    with (
+        member(memory_bytes_max="32MiB" if stepped else "8MiB") as kv,
+        django_caches(default={"LOCATION": f"dynamokv://{kv.address}"}) as caches,
+    ):
+        caches["default"].add("report", report, 60)
+        expect(caches["default"].touch("report", 600), True)
 
 
 @row("ConfigError", "prefix")
