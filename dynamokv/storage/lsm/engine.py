@@ -46,6 +46,7 @@ from dynamokv.storage.lsm.checkpoint import write_checkpoint
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs
 from dynamokv.storage.lsm.compaction.job_threads import JobThreads
 from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome, job_bytes
+from dynamokv.storage.lsm.compaction.metered_files import Stopped, Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, run
 from dynamokv.storage.lsm.compaction.supervisor import CompactionWorker
 from dynamokv.storage.lsm.file_names import FileType, file_name
@@ -251,14 +252,20 @@ class LSMEngine:
         """Returns a function that runs jobs of this kind. Large ones go to a worker, if there is
         one, because a child process does not hold the application's GIL."""
         worker = self._workers.get(kind)
+        until_closed = Throttle(0, clock=monotonic, pause=self._stop_if_closed)  # no rate limit
 
         def perform(task: CompactionTask) -> Outcome:
             # A worker with a ``pid`` has started its child already, so it takes small jobs too.
             if worker is not None and (worker.pid or job_bytes(task.job) >= CHILD_BYTES_MIN):
                 return worker.run(task)
-            return run(task, self._files, self.directory, self._salt)
+            return run(task, self._files, self.directory, self._salt, until_closed)
 
         return perform
+
+    def _stop_if_closed(self, _seconds: float) -> None:
+        """A job in this process calls this after each read and write, so ``close`` ends it soon."""
+        if self._closed:
+            raise Stopped("the store is being closed")
 
     # Reads: any thread.
 

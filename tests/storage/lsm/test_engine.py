@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,8 @@ import pytest
 from dynamokv.errors import DataDirLocked, StorageError, UsageError
 from dynamokv.ports import Row
 from dynamokv.storage.files import LOCK_NAME
+from dynamokv.storage.lsm import engine as engine_module
+from dynamokv.storage.lsm.compaction.jobs import JobFailed
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.wal import batch as batch_module
@@ -36,6 +39,7 @@ from tests.storage.lsm.stores import (
     rows_of,
 )
 from tests.storage.lsm.workload import STORE, Rows
+from tests.waiting import until
 
 # Visible, durable.
 
@@ -152,6 +156,29 @@ def test_a_closed_store_takes_no_writes_and_closes_twice() -> None:
         engine.flush()
     assert not [file for file in disk.open_files if not file.closed]
     assert rows_of(open_store(disk.survivor(NOTHING))) == {b"a": b"1", b"b": b"1"}
+
+
+def test_close_abandons_a_job_that_runs_in_this_process(tmp_path, monkeypatch) -> None:
+    """On a busy machine, such a job outlasted the member's close, and went on creating files."""
+    run, outcomes = engine_module.run, []
+
+    def run_while_closing(*arguments):
+        outcomes.append(None)
+        until(lambda: engine.background_jobs.closing, "the store closes")
+        outcomes[-1] = run(*arguments)
+        return outcomes[-1]
+
+    monkeypatch.setattr(engine_module, "run", run_while_closing)
+    rows = {b"a": bytes(200_000), b"b": b"1"}
+    engine = LSMEngine(tmp_path, LSMOptions(memtable_bytes=128 << 10))
+    for row in rows.items():
+        engine.apply([row], sync=False)
+    until(lambda: outcomes, "a flush begins")
+    engine.close()
+    assert [type(it) for it in outcomes] == [JobFailed]
+    assert not [*tmp_path.glob("*.tmp")]
+    with closing(LSMEngine(tmp_path, background=False)) as reopened:
+        assert rows_of(reopened) == rows
 
 
 class CountingLock(NoLock):
