@@ -261,8 +261,9 @@ class LargeEntries:
         def step(space: Workspace) -> tuple[m.AtomicDone, Workspace]:
             if not space[lease].content:
                 raise Overloaded(
-                    "the write of a large entry took so long that its parts may be gone: nothing "
-                    "was written. Repeat the call"
+                    "the write lease of a large entry expired before the commit, because the write "
+                    "took over 10 minutes, or longer than the entry's ttl: nothing was written. "
+                    "Repeat the call"
                 )
             if kept_expiry_ms is not None and space[name].expires_ms != kept_expiry_ms:
                 found, _ = space.decide(request._replace(action=Action.READ))
