@@ -215,7 +215,7 @@ def test_celery(shop_of, url, port, monkeypatch):
 
 
 def test_a_cached_function(node):
-    @node.cached(ttl=600, lock_ttl=600)
+    @node.bucket("shop").cached(ttl=600, lock_ttl=600)
     def square(number):
         return number * number
 

@@ -28,7 +28,7 @@ def use(kv):
     kv.ordered("p").put(dynamokv.sort_key(1), 1)
     kv.atomic("a").incr("k"), kv.sets("s").add("k", 1), kv.counters("c").incr("k")
     with kv.lock("l"):
-        assert kv.cached()(double)(2) == 4
+        assert kv.bucket("shop").cached()(double)(2) == 4
     kv.explain("k"), kv.status(), kv.metrics(), kv.wait("k", None)
 
 async def main():

@@ -1,1 +1,1 @@
-"""``@kv.cached``: memoization in the ring, with one computation for concurrent misses."""
+"""``@bucket.cached``: memoization in the ring, with one computation for concurrent misses."""

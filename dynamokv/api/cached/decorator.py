@@ -5,6 +5,8 @@ result under that key, waits for another caller that is computing it, or compute
 
 Rules:
     - Decorating sends no request, so it works at import time.
+    - A function needs a bucket or a ``name=``. Two applications in one ring may both have a
+      ``main.get_user``, even with the same code and path, so only their author can tell them apart.
     - A decorated function is still a real function, because frameworks inspect and pickle their
       handlers. Only a method becomes a descriptor, which binds ``invalidate`` to the instance too.
 """
@@ -40,11 +42,11 @@ BUCKET: Final = "dynamokv.cached"
 
 
 class CachedFunction[**P, R_co, D_co](Protocol):
-    """A function that ``kv.cached`` has decorated. The type parameters are its parameters, its
+    """A function that ``cached`` has decorated. The type parameters are its parameters, its
     result, and the result of ``invalidate``.
 
-    Results are stored under a key that is made of the function's name and its arguments. The rest
-    of this text is about rare cases.
+    Results are stored under a key that is made of the bucket's name, the function's name and the
+    arguments. The rest of this text is about rare cases.
 
     The key also holds the cached properties of the arguments. The function, one of its decorators
     or the class of an argument may be defined inside another function (a factory). The key then
@@ -130,7 +132,7 @@ class CacheDecorator:
         evict: bool,
     ) -> None:
         if callable(ttl):
-            raise UsageError("cached needs parentheses: write @kv.cached(ttl=60)")
+            raise UsageError("cached needs parentheses: write @bucket.cached(ttl=60)")
         if key is not None and not callable(key):
             raise UsageError(f"key must be a function of the call's arguments, not {repr_of(key)}")
         if name is not None and not (isinstance(name, str) and name):
@@ -168,6 +170,13 @@ class CacheDecorator:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise UsageError("a generator cannot be cached: return a list instead of yielding")
         keys = Keys(function, self._store._scope.prefix, self._key, self._name)
+        if self._name is None and not self._store._scope.bucket:
+            raise UsageError(
+                f"caching {keys.name} needs a bucket, because another application in the ring may "
+                "have a function of that name, and the two would get each other's results. Use a "
+                "bucket of this application's own, as in @kv.bucket('shop').cached(...), or pass "
+                "a name= that is unique in the ring"
+            )
         is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
         return (self._for_tasks if is_async else self._for_threads)(function, keys)
 

@@ -2,7 +2,7 @@
 
 Python lets many definitions have one qualified name: a second ``def`` in a module, a ``def`` in a
 loop or in a *factory* (a function that defines functions), one function under different decorators.
-They must not return each other's cached results. So ``@kv.cached`` makes a ``Definition`` of each
+They must not return each other's cached results. So ``cached`` makes a ``Definition`` of each
 function that has no ``name=``, which raises if the function's name could be ambiguous.
 
 A *form* is a text that stands for a value in a key, and is the same in every process.

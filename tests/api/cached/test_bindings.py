@@ -292,7 +292,7 @@ def test_a_counter_in_a_class_does_not_change_the_key(node):
     class Repository:
         calls = 0
 
-        @node.cached()
+        @node.bucket("shop").cached()
         @staticmethod
         def read():
             __class__.calls += 1

@@ -147,7 +147,7 @@ def test_functions_that_differ_in_an_attribute():
 
 def test_attributes_that_a_factory_sets_after_decorating(node):
     def make(tenant):
-        @node.cached()
+        @node.bucket("shop").cached()
         def read():
             read.calls += 1
             return read.tenant
@@ -328,7 +328,7 @@ def test_a_factory_may_make_the_same_model_with_a_cached_method_again(node):
             id: int = 1
             _seen: int = 0
 
-            @node.cached()
+            @node.bucket("shop").cached()
             def total(self):
                 return id(type(self))
 

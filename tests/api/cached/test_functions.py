@@ -30,7 +30,7 @@ FOREVER = 3600
 unused = dynamokv.from_url("dynamokv://127.0.0.1:1")
 
 
-@unused.cached(ttl=60)
+@unused.bucket("shop").cached(ttl=60)
 def at_import(x: int, y: str = "y") -> int:
     """Its text."""
     return x
@@ -412,6 +412,46 @@ def test_mistakes_are_refused_when_decorating(node):
     ]:
         with pytest.raises(dynamokv.UsageError, match=cure):
             mistake()
+
+
+def get_user(user_id):
+    return user_id
+
+
+async def fetch_user(user_id):
+    return user_id
+
+
+@pytest.mark.parametrize("function", [get_user, fetch_user, staticmethod(get_user)])
+def test_a_function_without_a_bucket_or_a_name_is_refused(kv, function):
+    for store in kv, kv.asyncio:
+        for options in {}, {"key": lambda user_id: user_id}:
+            with pytest.raises(dynamokv.UsageError, match=r"_user needs a bucket.*name="):
+                store.cached(ttl=60, **options)(function)
+
+
+APPLICATION = """
+import sys, dynamokv
+url, bucket, DATABASE = sys.argv[1:]
+
+@dynamokv.from_url(url).bucket(bucket).cached(ttl=60)
+def get_user(user_id):
+    return f"{user_id} of {DATABASE}"
+
+print(get_user(1))
+"""
+
+
+@pytest.mark.slow
+def test_two_applications_with_the_same_code_get_their_own_results(node, key):
+    def run(bucket, database):
+        url = f"dynamokv://{node.address}"
+        command = [sys.executable, "-c", APPLICATION, url, f"{key} {bucket}", database]
+        return subprocess.check_output(command, text=True, timeout=SECONDS).strip()
+
+    assert run("shop", "customers") == "1 of customers"
+    assert run("office", "staff") == "1 of staff"
+    assert run("shop", "a database that is not asked") == "1 of customers"
 
 
 def test_a_closed_handle_raises(node, key):

@@ -44,6 +44,25 @@ def update_resolver(app, stepped):
     expect(carts["ada"], {"tea", "milk"})
 
 
+PRICES = {"tea": 3}
+
+
+def price(item):
+    return PRICES[item]
+
+
+@row("UsageError", "bucket", stored=lambda app: app.kv.cached(ttl=3600)(price)("tea"))
+def cached_bucket(app, stepped):
+    cached = (app.bucket() if stepped else app.kv).cached(ttl=3600)(price)
+    expect(cached("tea"), 3)
+    PRICES["tea"] = 4
+    expect(cached("tea"), 3)
+    cached.invalidate_all()
+    expect(cached("tea"), 4)
+    PRICES["tea"] = 3
+    cached.invalidate_all()
+
+
 @row("UsageError", stored=lambda app: app.kv.bucket("shop").bucket(app.name).put("ada", "tea"))
 def nested_buckets(app, stepped):
     parent = app.kv if stepped else app.kv.bucket("shop")
