@@ -113,7 +113,9 @@ def test_pending_hints_are_delivered(old, new, tmp_path):
 def test_a_write_that_only_a_hint_holds_reaches_its_owner(old, new, tmp_path):
     ring = Ring(tmp_path, n=1, **SETTINGS).found(old)
     first, owner = ring.members[0], ring.addresses[2]
-    key = next(it for it in MISSED if first.explain(it)["owners"][0]["address"] == owner)
+    # Enough keys to meet every partition: the member owns only a few of them.
+    keys = (f"key {number}" for number in range(1000))
+    key = next(it for it in keys if first.explain(it)["owners"][0]["address"] == owner)
     ring.stop(2)
     assert first.put(key, "in a hint", consistency="any").sloppy
     ring.wait_until(lambda it: it["hints"], "the hint waits", of=any)
