@@ -255,7 +255,7 @@ def test_queued_writes_keep_their_order_and_wake_nobody_within_the_round(run):
             calls, count = runtime_of(kv).calls, 4 * CALLS_AT_ONCE
             puts = [kv.put(str(it % 50), it, timeout=SECONDS) for it in range(count)]
             tasks = [*map(asyncio.create_task, puts)]
-            if not len(calls):  # they are not eager
+            if asyncio.get_running_loop().get_task_factory() is None:  # they are not eager
                 await asyncio.sleep(0)
             tasks[0].cancel()
             await read_until(kv, lambda: not len(calls))
