@@ -277,6 +277,7 @@ class Platform:
         for name in self._some(operation.hosts):
             if name in self.ready():
                 self.log(f"{name}: {operation.kind}")
+                self.excuses.new_workers.append((self.hosts.now(), name))
                 replace(name)
                 self._count_again()
                 self.idle(gap * self.random.random())

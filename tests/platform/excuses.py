@@ -7,6 +7,8 @@ made of it, so that a fault of the ring cannot excuse itself.
 - A crash that leaves fewer than two hosts (unless the ring has not shrunk yet), or hits the only
   owner that a mass exit left, excuses requests until that host is ready. If its disk never returns,
   it excuses everything.
+- New workers on one host, while another host crashes or gets new workers too, excuse only a request
+  that was told to give up sooner than a worker may take to start.
 """
 
 from __future__ import annotations
@@ -15,6 +17,9 @@ import math
 from collections import Counter
 from dataclasses import dataclass, field
 from enum import StrEnum
+
+WORKER_START_SECONDS = 10.0
+"""If all workers of a host end together, its member may be down for this long."""
 
 
 class Excuse(StrEnum):
@@ -29,6 +34,9 @@ class Excuse(StrEnum):
     """These may be two of a key's three owners. Lasts until one is back, or until ``recover``."""
     ALL_STOPPED = "a restart of all hosts"
     """From the stop that exceeds the disruption budget until all hosts run again."""
+    NEW_WORKERS = "a short timeout while two hosts had no worker"
+    """These may be two of a key's three owners. A request with the default timeout waits for
+    them."""
 
 
 @dataclass
@@ -43,6 +51,7 @@ class Excuses:
     """The platform's record of its kills and outages, and how often each excuse was used."""
 
     kills: list[tuple[float, str]] = field(default_factory=list)
+    new_workers: list[tuple[float, str]] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
 
@@ -64,7 +73,9 @@ class Excuses:
         if holds:
             self.outages.append(Outage(excuse, now))
 
-    def for_request(self, host: str, began: float, ended: float, *, write: bool) -> Excuse | None:
+    def for_request(
+        self, host: str, began: float, ended: float, *, write: bool, short_timeout: bool = False
+    ) -> Excuse | None:
         """The excuse of a request that failed on a ready host, if it has one. It is counted."""
         killed = [name for when, name in self.kills if began <= when <= ended]
         found = [Excuse.HOST_KILLED] if host in killed else []
@@ -73,5 +84,13 @@ class Excuses:
         ]
         if killed and write:
             found.append(Excuse.WRITE_AT_KILL)
+        if short_timeout and self._two_lack_workers(began, ended):
+            found.append(Excuse.NEW_WORKERS)
         self.counts.update(found[:1])
         return found[0] if found else None
+
+    def _two_lack_workers(self, began: float, ended: float) -> bool:
+        since = began - WORKER_START_SECONDS
+        starting = {name for when, name in self.new_workers if since <= when <= ended}
+        killed = {name for when, name in self.kills if since <= when <= ended}
+        return bool(starting) and len(starting | killed) >= 2

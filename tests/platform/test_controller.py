@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from tests.platform.controller import MEETING_SECONDS, Platform, Stuck
-from tests.platform.excuses import Excuse
+from tests.platform.excuses import WORKER_START_SECONDS, Excuse
 from tests.platform.manifest import Probe, read_manifest
 from tests.platform.operations import HOSTS_MAX, Crash, Kind, Operation, draw, draw_accident
 
@@ -93,6 +93,17 @@ def test_the_kill_after_the_grace_period_excuses_only_writes_under_way() -> None
     assert excuse(host, due - 1, due + 1, write=False) is None
     assert excuse(host, due + 1, due + 2, write=True) is None
     assert platform.excuses.counts == {Excuse.WRITE_AT_KILL: 1}
+
+
+@pytest.mark.parametrize(("hosts", "expected"), [(1, None), (2, Excuse.NEW_WORKERS)])
+def test_new_workers_on_two_hosts_excuse_only_a_short_timeout(hosts: int, expected) -> None:
+    platform, servers = deployed(3)
+    platform.play(Operation(Kind.RECYCLE, hosts))
+    excuse, last = platform.excuses.for_request, platform.excuses.new_workers[-1][0]
+    assert excuse("h1", last, last + 1, write=True, short_timeout=True) is expected
+    assert excuse("h1", last, last + 1, write=True) is None
+    later = servers.time + WORKER_START_SECONDS
+    assert excuse("h1", later, later + 1, write=True, short_timeout=True) is None
 
 
 @pytest.mark.parametrize("keeps_disk", [False, True])

@@ -48,7 +48,7 @@ class Users:
                 turn()
 
         turns = [partial(self._browse, self._sessions[n::BROWSERS]) for n in range(BROWSERS)]
-        turns += [self._count, partial(self.request, "/lock", write=True)] * 2
+        turns += [self._count, partial(self.request, "/lock", write=True, short_timeout=True)] * 2
         turns += [self.compare_hosts, self._write_to_strays]
         with ThreadPoolExecutor(len(turns)) as pool:
             ends = pool.map(repeat, turns)
@@ -58,7 +58,7 @@ class Users:
                 has_ended.set()
             list(ends)
 
-    def request(self, path, cookie="", *, write, host=None):
+    def request(self, path, cookie="", *, write, host=None, short_timeout=False):
         """The text and the cookie of the answer, or None."""
         hosts, report = self._platform.hosts, self._report
         began = hosts.now()
@@ -74,7 +74,10 @@ class Users:
             answer = hosts.get(host, path, cookie)
         except OSError as error:
             ended = hosts.now()
-            if excuse := self._platform.excuses.for_request(host, began, ended, write=write):
+            excuse = self._platform.excuses.for_request(
+                host, began, ended, write=write, short_timeout=short_timeout
+            )
+            if excuse:
                 report.count("requests", f"failed, excused by {excuse}")
             else:
                 report.count("requests", "failed without an excuse")
