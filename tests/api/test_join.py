@@ -18,6 +18,7 @@ import pytest
 
 import dynamokv
 from dynamokv.ports import StorageEngine
+from tests.support.handles import runtime_of
 from tests.waiting import threads_from_now, until, until_async
 
 
@@ -78,6 +79,7 @@ def test_the_copy_is_refused_and_not_the_original(tmp_path: Path) -> None:
             shutil.copytree(tmp_path / "b", tmp_path / "copy")
             with pytest.raises(dynamokv.JoinRefused, match="one identity cannot run twice"):
                 dynamokv.join("127.0.0.1:0", seeds=seeds, data_dir=tmp_path / "copy", timeout=10)
+            assert not runtime_of(first).state.peers.stopping, "it avoids the original"
 
 
 def test_an_explicit_cluster_wins(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -65,6 +65,8 @@ class RequestDrain:
         self._polls_left = QUIET_POLLS
         for handlers in self._handlers:
             handlers.update(dict.fromkeys(HANDED_OVER, self._decline))
+        if not self._state.may_announce_stop():
+            return effects
         # A refusal with the request id 0 answers no request: it only announces the close.
         notice = m.Refused.closing(0)
         # ``senders`` are all processes that have lately sent this member a message, which includes

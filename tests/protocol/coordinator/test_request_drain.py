@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -76,6 +77,26 @@ def test_active_clients_and_all_members_are_told() -> None:
     assert {peer: (notice.id, notice.detail) for peer, notice in told.items()} == dict.fromkeys(
         [CLIENT, *lone.peers], (0, m.CLOSING)
     )
+
+
+@pytest.mark.parametrize("sign", ["another address", "a refusal"])
+def test_a_process_that_may_be_a_copy_announces_nothing(sign: str) -> None:
+    """The ring took its notice for one of the original, and avoided that for two seconds."""
+    lone = SingleNode(3, **({"address": "copy:1"} if sign == "another address" else {}))
+    if sign == "a refusal":
+        lone.state.health.on_refusal("its original runs")
+    assert sent(m.Refused, lone.node.request_drain.begin()) == {}
+    assert only(m.Refused, lone.receive(CLIENT, get_request(id=7))) == m.Refused.closing(7)
+
+
+def test_a_member_that_is_out_of_the_ring_still_tells_its_clients() -> None:
+    lone = SingleNode(3)
+    lone.state.load.queue_delay.stamped(CLIENT, 1, 0, 0)
+    ring = lone.topology.with_voters(lone.peers)
+    others = tuple(tuple(it for it in owners if it != lone.me) for owners in ring.owners)
+    lone.learn(replace(ring, owners=others).without_member(lone.me))
+    assert lone.state.health.refusal
+    assert CLIENT in sent(m.Refused, lone.node.request_drain.begin())
 
 
 def test_a_lone_member_serves_to_the_end() -> None:
