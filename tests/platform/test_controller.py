@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from tests.platform.controller import MEETING_SECONDS, Platform, Stuck
-from tests.platform.excuses import WORKER_START_SECONDS, Excuse
+from tests.platform.excuses import WORKER_START_SECONDS, Excuse, Excuses
 from tests.platform.manifest import Probe, read_manifest
 from tests.platform.operations import HOSTS_MAX, Crash, Kind, Operation, draw, draw_accident
 
@@ -104,6 +104,18 @@ def test_new_workers_on_two_hosts_excuse_only_a_short_timeout(hosts: int, expect
     assert excuse("h1", last, last + 1, write=True) is None
     later = servers.time + WORKER_START_SECONDS
     assert excuse("h1", later, later + 1, write=True, short_timeout=True) is None
+
+
+@pytest.mark.parametrize(
+    ("killed", "renewed", "expected"),
+    [(["h2"], ["h3"], Excuse.NEW_WORKERS), (["h2"], ["h2"], None), (["h2", "h3"], [], None)],
+)
+def test_a_crash_excuses_a_short_timeout_only_beside_new_workers_elsewhere(
+    killed: list[str], renewed: list[str], expected
+) -> None:
+    excuses = Excuses(kills=[(0, it) for it in killed], new_workers=[(1, it) for it in renewed])
+    assert excuses.for_request("h1", 2, 3, write=True, short_timeout=True) is expected
+    assert excuses.for_request("h1", 2, 3, write=True) is None
 
 
 @pytest.mark.parametrize("keeps_disk", [False, True])
