@@ -57,7 +57,7 @@ class RequestDrain:
 
     def begin(self) -> list[Effect]:
         """Refuse new requests, and announce the close. If no other member is up, do neither:
-        clients would have nowhere to go."""
+        clients would have nowhere to go. A process that may be a copy of a member only refuses."""
         effects = self._stop_caching()
         others = self._state.member_ids_up() - {self._state.node_id}
         if not others:
