@@ -14,6 +14,9 @@ SUITE = Suite(
     arguments=["--pyargs", "django_ratelimit.tests"],
     at_least=52,
     quick=True,
+    # The library counts in fixed windows of the real clock. If a window ends between two requests
+    # of a test, the second one is counted under a new key, and is not limited.
+    timed=["::RatelimitTests::", "::FunctionsTests::", "::RatelimitCBVTests::"],
 )
 
 
