@@ -142,9 +142,15 @@ class OtherProcesses:
 
 
 def _ticks_of_orphans() -> int:
-    """The CPU time of the processes that init has reaped, such as a killed server's workers."""
-    try:
-        fields = _stat_of(1)
-    except OSError:  # /proc may hide the processes of other users
-        return 0
-    return sum(map(int, fields[13:15]))
+    """The CPU time of the processes that have ended under init, such as a killed server's workers.
+
+    Some inits reap only every few seconds, so the zombies that still wait for that count too.
+    """
+    ticks = 0
+    with contextlib.suppress(OSError):  # /proc may hide the processes of other users.
+        ticks += sum(map(int, _stat_of(1)[13:15]))
+        for child in b" ".join(_thread_files("children", [1])).split():
+            with contextlib.suppress(OSError):  # It was reaped just now.
+                if (fields := _stat_of(int(child)))[0] == b"Z":
+                    ticks += sum(map(int, fields[11:15]))
+    return ticks

@@ -142,3 +142,19 @@ def test_the_cpu_time_of_a_family_keeps_that_of_a_child_that_has_exited():
     compute = "import time\nwhile time.process_time() < 0.2: pass"
     subprocess.run([sys.executable, "-c", compute], check=True)
     assert machine.family_cpu_seconds(os.getpid()) - before >= 0.15
+
+
+def test_an_orphan_counts_as_our_own_whether_or_not_init_has_reaped_it(tmp_path, monkeypatch):
+    def process(pid, state, own_ticks, reaped_ticks):
+        (tmp_path / pid).mkdir()
+        fields = f"{pid} (a name) {state} {'0 ' * 10}{own_ticks} 0 {reaped_ticks} 0"
+        (tmp_path / pid / "stat").write_text(fields, "ascii")
+
+    process("1", "S", own_ticks=5000, reaped_ticks=100)
+    process("2", "Z", own_ticks=20, reaped_ticks=3)
+    process("3", "R", own_ticks=7000, reaped_ticks=0)
+    (thread := tmp_path / "1/task/1").mkdir(parents=True)
+    (thread / "children").write_text("4 2 3", "ascii")  # 4 has been reaped since.
+    monkeypatch.setattr(machine, "PROC", tmp_path)
+    monkeypatch.setattr(machine, "HAS_PROC", True)
+    assert machine._ticks_of_orphans() == 123
