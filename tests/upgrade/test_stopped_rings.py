@@ -158,15 +158,16 @@ def test_a_clear_in_progress_goes_on(old, new, tmp_path):
     ring = filled_ring(old, tmp_path)
     member = ring.members[0]
     member.run(pages, "cleared")
+
+    def knows_all_releases():
+        """The old release makes no mark while a member of unknown release is down. It asks for a
+        member's release only when a call needs it, as ``explain`` does."""
+        member.explain("any key")
+        return all(it["feature_level"] for it in member.status()["members"].values())
+
+    until(knows_all_releases, "the member knows the releases of the others")
     ring.kill(2)  # it keeps its copies, so the mark must stay
-
-    def is_cleared_by_a_mark():
-        """If its ring can make no mark at that moment, the old release deletes each key."""
-        member.run(pages, "cleared")
-        member.run(clear_pages_by_a_mark)
-        return member.status()["clear_marks"]
-
-    until(is_cleared_by_a_mark, "the clear has left a mark")
+    member.run(clear_pages_by_a_mark)
     member.run(pages, "after the clear", 5)
     assert member.status()["clear_marks"]
     ring.kill()
